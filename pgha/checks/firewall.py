@@ -122,7 +122,7 @@ def rules_text(site: Site, provision: Provision, host: HostFacts) -> str:
 
 
 def all_members_known(site: Site, provision: Provision) -> bool:
-    """Tell whether all Swarm members' addresses are known, so that no table locks one out."""
+    """Tell whether all Swarm members' addresses are known, so the firewall blocks no member."""
     wanted = provision.settings.swarm_interface
     joined = any(host.engine and host.engine.swarm.state != "inactive" for host in site.hosts)
     listed = not joined or any(host.swarm_nodes for host in site.hosts)

@@ -22,7 +22,7 @@ _missing = partial(warning, CHECK, None)
 
 
 def check_settings(settings: Settings, state: ClusterState) -> Iterator[Problem]:
-    """Yield what the env file lacks."""
+    """Yield a warning for each missing production setting."""
 
     def unset(message: str, what: str) -> Problem:
         return _missing(message, Remedy(f"set {what} in the env file").then(inv("apply")))

@@ -225,7 +225,7 @@ class VerbClient:
             self._hold_all(self._holding, again=True)
 
     def require_lease(self) -> None:
-        """Raise VerbError if a node has continued without this command."""
+        """Raise VerbError if a node has let this command's lease expire."""
         if self._expiry is not None:
             raise VerbError(*self._expiry, None)
 

@@ -260,7 +260,9 @@ def _detachment_barriers(
         yield Barrier(cause, remedy, lambda c: c.host == host and bool(c.server), condition)
 
 
-def absence_barriers(provision: Provision, node: Node, *, leaves: bool) -> Iterator[Barrier]:
+def lockouts_from_stopping_node(
+    provision: Provision, node: Node, *, leaves: bool
+) -> Iterator[Barrier]:
     """Yield the barriers of a node that is drained, or that leaves with its host's proxy.
 
     provision: the settings after the change.

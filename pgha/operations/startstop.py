@@ -5,7 +5,7 @@ Does no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from pgha.commands import docker
@@ -92,30 +92,11 @@ def start(
         )
     out = drained_nodes(state)
     nodes = [n for n in state.nodes if n.name not in lost and n.name not in out]
-    missing = [n for n in nodes if n.container is ContainerStatus.MISSING]
-    # A stopped container can use only the networks that it was created with, so recreate it.
-    cut_loose = [
-        n for n in nodes if n.container is ContainerStatus.STOPPED and (networks or n.name in loose)
-    ]
-    made = tuple(
-        create_container(provision, topology.node(n.name), instead=n.half_made or n in cut_loose)
-        for n in (*missing, *cut_loose)
-    )
+    made = _creation_stage(provision, nodes, loose, has_new_networks=bool(networks))
     try:
         primary = _primary_to_start(state)
     except FailoverRequired as error:
-        begun = tuple(
-            start_container(topology, n.name) for n in nodes if _is_needed_for_election(state, n)
-        )
-        if not (missing or networks or cut_loose or begun):
-            raise
-        elect = begun and provision.settings.auto_failover and not failover_pauses(state)
-        return Plan(
-            START_FOR_ELECTION_TITLE if begun else CREATE_ONLY_TITLE,
-            stages(*networks, *_tolerate_failures((made, begun))),
-            notes=(ELECTING_NOTE if elect else f"{error.message} Next: {error.next}",),
-            shortfalls=() if elect else (Shortfall(error.message, error.next),),
-        )
+        return _plan_start_for_election(state, provision, nodes, networks, made, error)
     others = [n for n in nodes if n.name != primary.name]
     stopped = [n for n in nodes if n.container in NOT_RUNNING]
     away = [n for n in others if not n.answers and n.container not in NOT_RUNNING]
@@ -136,18 +117,62 @@ def start(
             ),
             start_pooler_steps(state, provision, [n.name for n in nodes if n not in away]),
         ),
-        notes=(
-            *(_not_rejoined_note(n, provision.settings.auto_recovery) for n in left),
-            *(missing_directories_note(n) for n in state.nodes if n.name in lost),
-            *(
-                f"{describe_drain(drain)} To bring it back: {end_drain_command(n)}"
-                for n, drain in out.items()
-            ),
-        ),
+        notes=tuple(_notes_about_absent_nodes(state, provision, left, lost)),
     )
     if not plan.stages:
         return Plan(f"The cluster is running; {primary.name} is the primary.", notes=plan.notes)
     return plan
+
+
+def _creation_stage(
+    provision: Provision,
+    nodes: Sequence[NodeState],
+    loose: frozenset[str],
+    *,
+    has_new_networks: bool,
+) -> Stage:
+    """Return the steps that create the missing containers, and replace those without a network."""
+    missing = [n for n in nodes if n.container is ContainerStatus.MISSING]
+    # A stopped container can use only the networks that it was created with, so recreate it.
+    stopped = (n for n in nodes if n.container is ContainerStatus.STOPPED)
+    cut_loose = [n for n in stopped if has_new_networks or n.name in loose]
+    placed = provision.topology.node
+    return tuple(
+        create_container(provision, placed(n.name), instead=n.half_made or n in cut_loose)
+        for n in (*missing, *cut_loose)
+    )
+
+
+def _plan_start_for_election(
+    state: ClusterState,
+    provision: Provision,
+    nodes: Sequence[NodeState],
+    networks: tuple[Stage, ...],
+    made: Stage,
+    error: FailoverRequired,
+) -> Plan:
+    """Plan what a failover needs first. Raises `error` if it lacks nothing."""
+    needed = (n for n in nodes if _is_needed_for_election(state, n))
+    begun = tuple(start_container(state.topology, n.name) for n in needed)
+    if not (networks or made or begun):
+        raise error
+    elect = begun and provision.settings.auto_failover and not failover_pauses(state)
+    return Plan(
+        START_FOR_ELECTION_TITLE if begun else CREATE_ONLY_TITLE,
+        stages(*networks, *_tolerate_failures((made, begun))),
+        notes=(ELECTING_NOTE if elect else f"{error.message} Next: {error.next}",),
+        shortfalls=() if elect else (Shortfall(error.message, error.next),),
+    )
+
+
+def _notes_about_absent_nodes(
+    state: ClusterState, provision: Provision, left: Sequence[NodeState], lost: frozenset[str]
+) -> Iterator[str]:
+    """Yield a note for each node that `start` leaves out, is lost, or is drained."""
+    yield from (_not_rejoined_note(n, provision.settings.auto_recovery) for n in left)
+    yield from (missing_directories_note(n) for n in state.nodes if n.name in lost)
+    for name, drain in drained_nodes(state).items():
+        yield f"{describe_drain(drain)} To bring it back: {end_drain_command(name)}"
 
 
 def _not_rejoined_note(node: NodeState, auto_recovery: bool) -> str:

@@ -43,7 +43,7 @@ class Retention:
         words = [f"BACKUP_{name}={value}" for name, value in rules.items() if value]
         return " ".join(words + ["BACKUP_EXPIRE_LIVES=on"] * self.expire_lives)
 
-    def at_least(self, other: Retention) -> Retention:
+    def longer_of(self, other: Retention) -> Retention:
         """Return the retention that keeps what either of the two keeps."""
         return Retention(
             max(self.days, other.days),

@@ -51,7 +51,7 @@ def first_record(life: StoredLife, configured: Retention, now: float) -> Retenti
 
 def raised(record: RetentionRecord, configured: Retention) -> RetentionRecord:
     """Return the record that also keeps what `configured` keeps."""
-    higher = record.confirmed.at_least(configured)
+    higher = record.confirmed.longer_of(configured)
     return record if higher == record.confirmed else RetentionRecord(higher, record.running)
 
 

@@ -80,6 +80,40 @@ def sizing(
     * The rest for maintenance, WAL buffers, the OS and its cache. effective_cache_size, which only
       informs the planner, is 60 %: shared_buffers plus the expected OS cache.
 
+    Raises ValueError if memory_bytes, data_nodes_on_host or pgpools is less than one.
+    """
+    if memory_bytes < 1 or data_nodes_on_host < 1 or pgpools < 1:
+        raise ValueError("memory_bytes, data_nodes_on_host and pgpools must be at least 1")
+    share_mb = memory_bytes // MEGABYTE // data_nodes_on_host
+    children, connections, pooled = _connection_limits(
+        share_mb, data_nodes_on_host, pgpools, max_connections, clients, reserved, poolers
+    )
+    return Sizing(
+        num_init_children=children,
+        max_pool=1,
+        max_connections=connections,
+        superuser_reserved=RESERVED,
+        shared_buffers_mb=_clamp(16, share_mb * 25 // 100, 16 * 1024),
+        effective_cache_size_mb=max(32, share_mb * 60 // 100),
+        work_mem_mb=_clamp(1, share_mb * 25 // 100 // connections, min(64, shm_mb // 24)),
+        maintenance_work_mem_mb=_clamp(16, share_mb * 5 // 100, 1024),
+        wal_buffers_mb=_clamp(1, share_mb // 128, 16),
+        max_wal_mb=_clamp(256, share_mb, 4096),
+        pooled=max(1, pooled // poolers) if poolers else 0,
+    )
+
+
+def _connection_limits(
+    share_mb: int,
+    data_nodes_on_host: int,
+    pgpools: int,
+    max_connections: int | None,
+    clients: int,
+    reserved: int,
+    poolers: int,
+) -> tuple[int, int, int]:
+    """Return num_init_children, max_connections, and the connections of all poolers together.
+
     Each client that Pgpool-II accepts needs a PostgreSQL connection. With too few connections,
     Pgpool-II would admit a client that PostgreSQL then refuses. Therefore (Pgpool-II 4.6,
     "Connection Pooling", summed over all instances):
@@ -98,12 +132,7 @@ def sizing(
     each process at 0.4 to 2 ms apiece, which dominates the clients' wait if three instances share
     two cores. The minimum applies even if the memory or the user's max_connections allows fewer,
     because idle connections cost little.
-
-    Raises ValueError if memory_bytes, data_nodes_on_host or pgpools is less than one.
     """
-    if memory_bytes < 1 or data_nodes_on_host < 1 or pgpools < 1:
-        raise ValueError("memory_bytes, data_nodes_on_host and pgpools must be at least 1")
-    share_mb = memory_bytes // MEGABYTE // data_nodes_on_host
     # In single mode every Pgpool-II runs on this host, so they share its memory budget.
     pools_here = pgpools if data_nodes_on_host > 1 else 1
     by_memory = share_mb * data_nodes_on_host // 8 // _CHILD_MB // pools_here
@@ -121,19 +150,7 @@ def sizing(
     while poolers and not max_connections and connections * 4 // 5 - taken < connections // 4:
         connections += 1
     pooled = _clamp(connections // 10, connections * 4 // 5 - taken, connections // 4)
-    return Sizing(
-        num_init_children=children,
-        max_pool=1,
-        max_connections=connections,
-        superuser_reserved=RESERVED,
-        shared_buffers_mb=_clamp(16, share_mb * 25 // 100, 16 * 1024),
-        effective_cache_size_mb=max(32, share_mb * 60 // 100),
-        work_mem_mb=_clamp(1, share_mb * 25 // 100 // connections, min(64, shm_mb // 24)),
-        maintenance_work_mem_mb=_clamp(16, share_mb * 5 // 100, 1024),
-        wal_buffers_mb=_clamp(1, share_mb // 128, 16),
-        max_wal_mb=_clamp(256, share_mb, 4096),
-        pooled=max(1, pooled // poolers) if poolers else 0,
-    )
+    return children, connections, pooled
 
 
 def min_connections(pgpools: int, clients: int = 0, reserved: int = RESERVED) -> int:

@@ -316,7 +316,7 @@ def _due_failovers(view: View, ledger: Ledger, *, is_drill: bool) -> list[Failov
 
 
 def _draft_drill_alert(failover: Failover, env: str) -> _Draft:
-    """Draft an alert that reports no condition, so a node that stays down gets one of its own."""
+    """Draft a drill's alert, without suppressing later alerts."""
     topics = ((f"failover {failover.term}", ""), (DRILL, ""))
     text = f"Drill: {_describe_failover(failover)}"
     return _Draft("failover", text, as_user_command(inv("history"), env), topics)

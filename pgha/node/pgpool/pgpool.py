@@ -256,7 +256,7 @@ def _wait_until_responsive(started: subprocess.Popen[bytes]) -> tuple[Backend, .
     """
     control = Path(commands.RUN_DIR) / f".s.PGSQL.{_pcp_port()}"
 
-    def look() -> tuple[tuple[Backend, ...] | None, str]:
+    def poll_backends() -> tuple[tuple[Backend, ...] | None, str]:
         if started.poll() is not None:
             time.sleep(SETTLE_S)  # the caller starts it again
             return (), ""
@@ -269,7 +269,11 @@ def _wait_until_responsive(started: subprocess.Popen[bytes]) -> tuple[Backend, .
             return None, error.message
 
     return process.wait_until(
-        look, timeout_s=START_S, code="pgpool-silent", what="Pgpool-II responds", pause_s=0.005
+        poll_backends,
+        timeout_s=START_S,
+        code="pgpool-silent",
+        what="Pgpool-II responds",
+        pause_s=0.005,
     )
 
 

@@ -10,7 +10,7 @@ import contextlib
 import json
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -169,6 +169,26 @@ def probe(
     except VerbError as error:
         return Report(node="", assignment=_assignment_or_unknown(), busy=error.message)
     monitor = None if offline else _monitor_status()
+    parts = _parts_to_run(node, monitor, limit_s, offline=offline, light=light, periodic=periodic)
+    # If a part of a periodic report hangs, the monitor makes its own.
+    found = _run_parts(parts, None if periodic else OFFLINE_TIMEOUT_S if offline else limit_s)
+    _replace_late_parts(parts, found, offline=offline)
+    report = replace(_report_from_files(node, found, offline=offline), upgrade=mark)
+    if not offline:
+        report = _with_running_processes(report, node, monitor)
+    return report if light else _with_findings(report, node, offline=offline)
+
+
+def _parts_to_run(
+    node: Node,
+    monitor: Monitor | None,
+    limit_s: float,
+    *,
+    offline: bool,
+    light: bool,
+    periodic: bool,
+) -> dict[str, Callable[[], Any]]:
+    """Return the parts of the report that may hang, by name."""
     parts: dict[str, Callable[[], Any]] = {"disks": lambda: _disk_usage(node, monitor, light)}
     if node.kind == "witness":
         parts["wal"] = lambda: _witness_wal_status(node, offline, light)
@@ -188,11 +208,13 @@ def probe(
         )
     for name in parts.keys() & _INPUTS if periodic else ():
         parts[name] = partial(_reuse, name, parts[name], partial(_INPUTS[name], node))
-    # If a part of a periodic report hangs, the monitor makes its own.
-    found = _run_parts(parts, None if periodic else OFFLINE_TIMEOUT_S if offline else limit_s)
+    return parts
+
+
+def _replace_late_parts(parts: Collection[str], found: dict[str, Any], *, offline: bool) -> None:
+    """For each part that hung or failed, add to `found` what the process list shows."""
     if "data" in parts and "data" not in found:
         found.setdefault("data error", "reading its data directory timed out")
-    # If a part hangs or fails, report at least what the process list shows.
     late = str(found.get("postgres error") or found.get("wal error") or TIMED_OUT_ERROR)
     if "postgres" in parts and "postgres" not in found:
         alive = data.postmaster_pid() is not None
@@ -201,68 +223,87 @@ def probe(
         )
     if "wal" in parts and "wal" not in found:
         found["wal"] = Wal(not offline and witness.receiver_pid() is not None, error=late)
-    own_agent = None if offline else agent_status()
-    doing = found["postgres"].activity if "postgres" in found else None
+
+
+def _report_from_files(node: Node, found: Mapping[str, Any], *, offline: bool) -> Report:
+    """Return the results of the parts, and what the node's files and its image say."""
     server = found.get("postgres")
-    roles = (*server.strangers, *server.expired_roles) if server else ()
+    failed_at = server.activity.checksum_failed_at if server and server.activity else None
     return Report(
         node=node.node,
         assignment=_assignment_or_unknown(),
-        main_running=not offline and process.main_is_running(),
         data=_with_wal_end(found.get("data"), found.get("log end")),
-        postgres=found.get("postgres"),
+        postgres=server,
         wal=found.get("wal"),
         door=found.get("door"),
-        agent=own_agent,
         disks=found.get("disks") or (),
-        image=node.image,
-        busy=str(found.get("data error", "")) or ("" if offline else lock.describe_holder()),
-        stalled_s=None if offline else lock.seconds_without_progress(),
+        tablespaces_outside=found.get("tablespaces") or (),
+        busy=str(found.get("data error", "")),
+        checksum_failed_at=checksums.last_failure_time(failed_at),
         wal_holes=wal_holes.recorded(),
-        members=tuple(member.name for member in node.nodes),
         initialising=paths.INITIALISING.exists(),
         rewinding=paths.REWINDING.exists(),
-        tablespaces_outside=found.get("tablespaces") or (),
-        keeper=None if offline else _keeper_status(),
-        wal_keep_max_bytes=node.wal_wanted_bytes,
-        archive_max_bytes=node.archive_max_bytes,
-        settings=node.settings,
-        quorum_commit=node.quorum_commit,
-        joining=tuple(member.name for member in node.joining),
         rewound=_rewind_progress(node),
         restored_to=_restored_to(),
-        backups=retention.read_worker_status() if node.backups and not offline else None,
-        tls=node.tls,
-        certificate=None if offline or node.tls == "off" else _certificate_status(),
-        pooler=None if light or offline or not node.pooler_port else pooler.is_running(node),
         mirror=follow_server.read_mirror_state(node),
+        pause=pause.current(),
+        drains=drains.read(),
+        # For a stopped node, this is the helper container's image, whose version says nothing.
+        major=upgrade_mark.major_of(paths.DATA) or (0 if offline else data.newest_major()),
+        pooler_program=program.read_record() if node.pooler_port else None,
+        cluster=node.cluster,
+        image=node.image,
+        settings=node.settings,
+        members=tuple(member.name for member in node.nodes),
+        joining=tuple(member.name for member in node.joining),
+        quorum_commit=node.quorum_commit,
+        auto_failover=node.auto_failover,
+        wal_keep_max_bytes=node.wal_wanted_bytes,
+        archive_max_bytes=node.archive_max_bytes,
+        backup_schedule=node.backup_schedule,
+        tls=node.tls,
+        trusted_extensions=tuple(_image_file(paths.TRUSTED_EXTENSIONS).split()),
+        release=_image_file(paths.RELEASE).strip(),
+        # Versions of pgha before 0.7.0 read these instead of the release.
         checkpoints=True,
-        backups_2=retention.read_worker_status(2) if node.backups_2 and not offline else None,
         checks_contents=True,
         queues_clients=True,
         drills=True,
-        release=_image_file(paths.RELEASE).strip(),
-        findings=None if light else findings(),
-        limits=None if light else read_json(paths.LIMITS, ContainerLimits),
-        timings=None if light else read_json(paths.TIMINGS, Timings),
-        server_errors=() if light else server_errors.recurring(),
-        rejected_logins=() if light else rejected_logins.recurring(node, roles),
-        cluster=node.cluster,
-        monitor=monitor,
-        backup_schedule=node.backup_schedule,
-        pause=pause.current(),
-        drains=drains.read(),
         knows_maintenance=True,
-        # For a stopped node, this is the helper container's image, whose version says nothing.
-        major=upgrade_mark.major_of(paths.DATA) or (0 if offline else data.newest_major()),
-        upgrade=mark,
-        auto_failover=node.auto_failover,
-        pooler_program=program.read_record() if node.pooler_port else None,
-        packages_date=None if offline else _packages_date(),
-        programs=None if offline or light else parse_programs(_image_file(VERSIONS_FILE)),
-        trusted_extensions=tuple(_image_file(paths.TRUSTED_EXTENSIONS).split()),
-        health=records.health(own_agent, node.pooler_port) if own_agent and not light else None,
-        checksum_failed_at=checksums.last_failure_time(doing.checksum_failed_at if doing else None),
+    )
+
+
+def _with_running_processes(report: Report, node: Node, monitor: Monitor | None) -> Report:
+    """Add what only the node's own container can tell."""
+    return replace(
+        report,
+        main_running=process.main_is_running(),
+        agent=agent_status(),
+        monitor=monitor,
+        busy=report.busy or lock.describe_holder(),
+        stalled_s=lock.seconds_without_progress(),
+        keeper=_keeper_status(),
+        backups=retention.read_worker_status() if node.backups else None,
+        backups_2=retention.read_worker_status(2) if node.backups_2 else None,
+        certificate=None if node.tls == "off" else _certificate_status(),
+        packages_date=_packages_date(),
+    )
+
+
+def _with_findings(report: Report, node: Node, *, offline: bool) -> Report:
+    """Add what a light report leaves out."""
+    server = report.postgres
+    roles = (*server.strangers, *server.expired_roles) if server else ()
+    return replace(
+        report,
+        findings=findings(),
+        limits=read_json(paths.LIMITS, ContainerLimits),
+        timings=read_json(paths.TIMINGS, Timings),
+        server_errors=server_errors.recurring(),
+        rejected_logins=rejected_logins.recurring(node, roles),
+        health=records.health(report.agent, node.pooler_port) if report.agent else None,
+        pooler=pooler.is_running(node) if node.pooler_port and not offline else None,
+        programs=None if offline else parse_programs(_image_file(VERSIONS_FILE)),
     )
 
 

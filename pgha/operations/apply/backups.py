@@ -55,7 +55,7 @@ def changed_variables(current_conf: str, new_conf: str) -> Iterator[tuple[str, s
 def lowered_retention(current_conf: str, new_conf: str) -> tuple[Retention, Retention] | None:
     """Return the old and the new retention, if the new one keeps less."""
     before, after = map(Retention.in_config, (current_conf, new_conf))
-    return (before, after) if before and after and after.at_least(before) != after else None
+    return (before, after) if before and after and after.longer_of(before) != after else None
 
 
 def describe_lower_retention(

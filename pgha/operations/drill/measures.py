@@ -56,7 +56,10 @@ class CheckRun:
 
 
 def check_passed_at(runs: Sequence[CheckRun], resumed: float) -> float | None:
-    """Return when the check passed for good, and no sooner than writes resumed; None if not yet."""
+    """Return when the final series of passes began; None if it is too short yet.
+
+    resumed: when writes resumed, which is the earliest result.
+    """
     failures = [i for i, run in enumerate(runs) if not run.passed]
     passes = [run for run in runs[max(failures, default=-1) + 1 :] if run.ended >= resumed]
     return passes[0].ended if len(passes) >= PASSES_IN_A_ROW else None

@@ -116,7 +116,7 @@ def test_an_update_of_a_proxy_names_its_containers_and_sessions(after, use, expe
 def test_a_host_that_leaves_takes_its_proxy_unless_it_is_in_app_hosts(more, leaves, expected):
     made = provision_of(f"MODE=ha\nLOCAL_PROXY=on\n{more}")
     node = replace(made.topology.nodes[0], name="h", host="h")
-    assert named(lockouts.absence_barriers(made, node, leaves=leaves)) == expected
+    assert named(lockouts.lockouts_from_stopping_node(made, node, leaves=leaves)) == expected
 
 
 def test_sessions_are_counted_and_their_names_cannot_control_the_terminal():

@@ -49,7 +49,7 @@ class Repository:
 
     def run(self, clock, *, alerts_work):
         self.record = advanced(self.record, self.configured, clock, alerts_work=alerts_work)
-        self.agreed = self.agreed.at_least(self.configured)
+        self.agreed = self.agreed.longer_of(self.configured)
         self.turns = self.turns + alerts_work if self.announced == self.configured else 0
         if self.turns >= 7 * TURNS_PER_DAY:
             self.agreed = self.configured

@@ -183,7 +183,7 @@ class ApplyRun:
         work, barriers = self._look_once(state, pairs.values(), work)
         for node in others.now.nodes:
             if node.name not in (*provision.topology.names, self._announced):
-                barriers += lockouts.absence_barriers(provision, node, leaves=True)
+                barriers += lockouts.lockouts_from_stopping_node(provision, node, leaves=True)
         effects = read_lockouts(others.access, state, barriers)
         return title, replace(work, effects=(*work.effects, *effects))
 

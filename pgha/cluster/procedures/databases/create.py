@@ -97,11 +97,7 @@ def create(
 
     See `Cluster.db_create`.
     """
-    if owner is None and extensions:
-        owner = _current_owner(context, name)
-    wanted = _request_with_random_password(name, name if owner is None else owner, new_password)
-    if locale is not None:
-        wanted = replace(wanted, locale=database_locale(locale, context.settings.locales))
+    wanted = _request(context, name, owner, locale, new_password, for_extensions=bool(extensions))
     others = rails8_databases(name) if form == "rails8" else {}
     for each in (name, *others.values()):
         check(context.settings, each, wanted.owner)
@@ -135,40 +131,90 @@ def create(
             return planned
         if not has_url or name not in catalog.databases or (rewrites and kept is None):
             raise _unknown_password_error(wanted, file)
-        note = (
-            f"The password in {file.path} is unchanged." if kept else f"{file.path} is unchanged."
-        )
-        return replace(planned, notes=(*planned.notes, note))
+        what = f"The password in {file.path}" if kept else file.path
+        return replace(planned, notes=(*planned.notes, f"{what} is unchanged."))
 
     with nullcontext() if dry_run else context.changing.locked_for_all("db.create"):
         outcome = context.changing.change(policies.DB_CREATE, plan, dry_run=dry_run, hold=False)
         psql, catalog = seen[-1]
         made = CreatedDatabase(name, wanted.owner, None, None, outcome)
         is_new = not dry_run and wanted.sets_password(catalog)
-        password = wanted.password if is_new else kept
-        if found and password:
-            made = _with_url(made, found, form, password)
-        elif found and not file:
-            made = _with_placeholder_url(made, found, form)
-        described = found
-        if found and file:
-            authority = ensure_local_ca_file(context) if found.verifies(form) else None
-            known = {KEY: name, **rails8_databases(name)}
-            urls = file.with_password(wanted.owner, known, wanted.password) if is_new else {}
-            own = urls.pop(KEY, None)
-            if not password or (own and not rewrites and options == UrlOptions()):
-                described, hints = in_file, in_file.notes("uri") if in_file else ()
-                fits = _has_address(file.url().reveal(), *found.door.addresses()[0])
-                hints += () if fits or (in_file and options == UrlOptions()) else (_REWRITE_HINT,)
-                made = replace(made, url=own, snippet=None, hints=hints)
-            urls |= _urls_for_databases(found, others, password) if password else {}
-            made = replace(made, written=_write_dotenv_file(file, made.url, urls, authority))
-        if described:
-            env_file = file.path.name if file else default_env_file(form)
-            made = _with_compose_lines(made, described, env_file)
+        if found:
+            delivery = _UrlDelivery(found, form, options, file, rewrites, in_file, others)
+            made = _deliver_url(context, made, delivery, wanted.password if is_new else None, kept)
         if tell is not None:
             tell(made)
         return _mark_password_delivered(context, psql, made) if is_new else made
+
+
+def _request(
+    context: Context,
+    name: str,
+    owner: str | None,
+    locale: str | None,
+    new_password: bool,
+    *,
+    for_extensions: bool,
+) -> DatabaseRequest:
+    """Return what to create. Extensions alone leave an existing database to its owner."""
+    if owner is None and for_extensions:
+        owner = _current_owner(context, name)
+    wanted = _request_with_random_password(name, name if owner is None else owner, new_password)
+    if locale is None:
+        return wanted
+    return replace(wanted, locale=database_locale(locale, context.settings.locales))
+
+
+@dataclass(frozen=True)
+class _UrlDelivery:
+    """How `db.create` hands the URL to the user.
+
+    strings: the connection strings for the requested address and `form`.
+    file: the dotenv file to write; None if the URL is only printed.
+    rewrites: the user has asked for another URL than the one in the file.
+    in_file: the connection strings for the address that the file has, if pgha recognizes it.
+    others: the further databases of Rails 8, by their variables.
+    """
+
+    strings: ConnectionStrings
+    form: str
+    options: UrlOptions
+    file: DotenvFile | None
+    rewrites: bool
+    in_file: ConnectionStrings | None
+    others: Mapping[str, str]
+
+
+def _deliver_url(
+    context: Context,
+    made: CreatedDatabase,
+    delivery: _UrlDelivery,
+    new_password: Secret | None,
+    kept_password: Secret | None,
+) -> CreatedDatabase:
+    """Add the URL and the Compose lines to the result, and write the dotenv file."""
+    strings, form, file = delivery.strings, delivery.form, delivery.file
+    password = new_password or kept_password
+    if password:
+        made = _with_url(made, strings, form, password)
+    if file is None:
+        made = made if password else _with_placeholder_url(made, strings, form)
+        return _with_compose_lines(made, strings, default_env_file(form))
+    authority = ensure_local_ca_file(context) if strings.verifies(form) else None
+    known = {KEY: made.name, **rails8_databases(made.name)}
+    urls = file.with_password(made.owner, known, new_password) if new_password else {}
+    own, is_plain = urls.pop(KEY, None), delivery.options == UrlOptions()
+    described: ConnectionStrings | None = strings
+    if not password or (own and not delivery.rewrites and is_plain):
+        # The file keeps its address.
+        described = delivery.in_file
+        hints = described.notes("uri") if described else ()
+        fits = _has_address(file.url().reveal(), *strings.door.addresses()[0])
+        hints += () if fits or (described and is_plain) else (_REWRITE_HINT,)
+        made = replace(made, url=own, snippet=None, hints=hints)
+    urls |= _urls_for_databases(strings, delivery.others, password) if password else {}
+    made = replace(made, written=_write_dotenv_file(file, made.url, urls, authority))
+    return _with_compose_lines(made, described, file.path.name) if described else made
 
 
 def _current_owner(context: Context, name: str) -> str | None:

@@ -12,7 +12,7 @@ from pgha.cluster.lockouts import read_lockouts
 from pgha.operations import policies
 from pgha.operations.apply.changes import ChangeSet
 from pgha.operations.execute import Outcome
-from pgha.operations.lockouts import absence_barriers
+from pgha.operations.lockouts import lockouts_from_stopping_node
 from pgha.operations.maintenance import drain as planning
 from pgha.operations.maintenance.pause import normalize_reason
 from pgha.protocol.report import Drain
@@ -27,7 +27,9 @@ def drain(
     Raises Usage for an unknown node, before contacting any host.
     """
     access = context.access
-    barriers = tuple(absence_barriers(access.provision, access.topology.node(node), leaves=False))
+    barriers = tuple(
+        lockouts_from_stopping_node(access.provision, access.topology.node(node), leaves=False)
+    )
     wanted = Drain(node, context.by, normalize_reason(reason), time.time())
 
     def prepare(state: ClusterState) -> tuple[str, ChangeSet]:

@@ -23,7 +23,7 @@ from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Usage
 from pgha.operations.effects import Impact
 from pgha.operations.execute import Outcome, unobserved_state
-from pgha.operations.lockouts import absence_barriers
+from pgha.operations.lockouts import lockouts_from_stopping_node
 from pgha.operations.membership import require_standby
 from pgha.operations.plan import Plan
 from pgha.settings import replace_node
@@ -85,7 +85,7 @@ def replace_host(
     )
     if member:  # Otherwise an interrupted run has warned already.
         node = context.access.topology.node(old)
-        barriers = absence_barriers(after.access.provision, node, leaves=True)
+        barriers = lockouts_from_stopping_node(after.access.provision, node, leaves=True)
         plan = replace(plan, effects=read_lockouts(context.access, state, barriers))
     parts = (
         partial(apply_to_nodes, after, dry_run=False, confirm=confirm, announced=old),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from pgha.commands.lsn import format_lsn
@@ -128,24 +129,8 @@ def follow(
         )
     node.member(source)
     role = Role.WITNESS if node.kind == "witness" else Role.STANDBY
+    follower = partial(_as_follower, role, source, term)
     wait_s = BUSY_S if timeout_s > BUSY_S else 0.0
-
-    def follower(a: Assignment) -> Assignment:
-        same = a.role is role and a.upstream == source and a.term == term and not a.stopped
-        reason = a.reason if same else f"follows {source}"
-        position = a.position if same else None
-        voted_for = a.voted_for if a.term == term else None
-        return replace(
-            a,
-            term=term,
-            voted_for=voted_for,
-            role=role,
-            upstream=source,
-            stopped=False,
-            reason=reason,
-            position=position,
-        )
-
     if node.kind == "witness":
         theirs = upstream.query_primary(node, source, term, wait_s=wait_s)
         change(follower)
@@ -164,25 +149,10 @@ def follow(
         standby_slots.reserve(node)
         return f"is streaming from {source}"
     end, theirs = _require_can_follow(node, source, before, term, wait_s)
-    if incomplete_record.blocks_streaming(end.timeline, theirs):
-        postgres.stop()
-        incomplete_record.set_aside(Path(node.archive), end.timeline, theirs)
-    if upstream.cannot_stream(end, theirs):
-        if data.postmaster_pid() is None:
-            stand_by(node)
-        fetch.fetch(node, source)
-    archive.drop_incoming(Path(node.archive))
+    _prepare_wal_for_streaming(node, source, end, theirs)
     change(follower)
     wal_holes.forget()
-    data.write_standby_signal()
-    gate.open_to_readers(node)
-    if data.postmaster_pid() is not None:
-        _write_skipped_timeline_histories(end.timeline, theirs)
-    if postgres.write_role_conf(node, source, before.voters):
-        postgres.reload()
-    if data.postmaster_pid() is None:
-        _drop_obsolete_slots(node)
-    postgres.launch()
+    _launch_standby(node, source, before.voters, end, theirs)
     try:
         _wait_until_streaming(node, source, timeout_s)
     except Failed:
@@ -193,6 +163,50 @@ def follow(
     standby_slots.reserve(node)
     data.record_commit_log_segments()  # A new copy has no note of its pg_xact segments yet.
     return f"is streaming from {source}"
+
+
+def _as_follower(role: Role, source: str, term: int, now: Assignment) -> Assignment:
+    """Return the assignment of a follower of `source`. One that is that already stays as it is."""
+    same = now.role is role and now.upstream == source and now.term == term and not now.stopped
+    return replace(
+        now,
+        term=term,
+        voted_for=now.voted_for if now.term == term else None,
+        role=role,
+        upstream=source,
+        stopped=False,
+        reason=now.reason if same else f"follows {source}",
+        position=now.position if same else None,
+    )
+
+
+def _prepare_wal_for_streaming(
+    node: Node, source: str, end: wal.WalEnd, theirs: upstream.Upstream
+) -> None:
+    """Set aside WAL that would block streaming, and fetch what streaming cannot deliver."""
+    if incomplete_record.blocks_streaming(end.timeline, theirs):
+        postgres.stop()
+        incomplete_record.set_aside(Path(node.archive), end.timeline, theirs)
+    if upstream.cannot_stream(end, theirs):
+        if data.postmaster_pid() is None:
+            stand_by(node)
+        fetch.fetch(node, source)
+    archive.drop_incoming(Path(node.archive))
+
+
+def _launch_standby(
+    node: Node, source: str, voters: tuple[str, ...], end: wal.WalEnd, theirs: upstream.Upstream
+) -> None:
+    """Point PostgreSQL at `source`, and start it unless it is running."""
+    data.write_standby_signal()
+    gate.open_to_readers(node)
+    if data.postmaster_pid() is not None:
+        _write_skipped_timeline_histories(end.timeline, theirs)
+    if postgres.write_role_conf(node, source, voters):
+        postgres.reload()
+    if data.postmaster_pid() is None:
+        _drop_obsolete_slots(node)
+    postgres.launch()
 
 
 def _write_skipped_timeline_histories(own_timeline: int, primary: upstream.Upstream) -> None:
