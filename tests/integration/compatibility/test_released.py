@@ -151,6 +151,10 @@ def test_current_commands_work_on_an_old_releases_cluster_and_apply_upgrades_it(
             cluster.inv("failover")
             cluster.inv("failback")
         build_current(cluster)
+        if release == LATEST:
+            assert "unapplied" not in [each["code"] for each in cluster.status()["problems"]]
+            changes = cluster.inv("apply", "--dry-run", "--json").json["changes"]
+            assert [each["name"] for each in changes] == ["image"]
         cluster.inv("apply")
     assert writing.written is not None
     assert cluster.client.lost(writing.written) == []

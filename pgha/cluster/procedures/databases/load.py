@@ -141,9 +141,9 @@ def _stream_dump(
             notes = b"".join(iter(stream.read, b""))
             raise_for_status(step.node, step.commands()[0], stream.end())
     except CommandFailed as error:
-        why, _, remedy = error.stderr.partition(f"\n{NEXT}")
+        why, _, suggested = error.stderr.partition(f"\n{NEXT}")
         message = f"The dump could not be loaded, and {name} is unchanged."
-        failure = Failed(message, details=error_lines(why), next=remedy.strip())
+        failure = Failed(message, details=error_lines(why), next=suggested.strip())
         failure.again = (ACCEPT_FLAG,) if ACCEPT_FLAG in why else None
         raise failure from None
     done = StepDone(step, meter.seconds)
