@@ -36,7 +36,13 @@ def idle(tmp_path, monkeypatch):
         paths.GATE.write_text("open")
         paths.HOLD.touch()
         node = SimpleNamespace(
-            node="node-0", kind="data", pgport=5433, postgres_user="postgres", nodes=(), others=()
+            frontend_subnet="10.0.1.0/24",
+            node="node-0",
+            kind="data",
+            pgport=5433,
+            postgres_user="postgres",
+            nodes=(),
+            others=(),
         )
         events = Events(*(tmp_path / file.relative_to("/") for file in local_observer.FILES))
         observer = local_observer.LocalObserver(node, LoginCheck(node), DiskCheck(), events)
