@@ -94,7 +94,8 @@ def test_reads_go_to_the_primary_while_an_edited_rule_of_the_standby_rejects_the
     wait_until(
         lambda: cluster.python(attempt, "--read") == "False", timeout_s=30, what="reads fall back"
     )
-    (problem,) = cluster.wait_for_verdict("degraded")["problems"]
+    cluster.wait_for_verdict("degraded")
+    (problem,) = cluster.status()["problems"]
     assert (problem["code"], problem["node"]) == ("standby-rejects-logins", "node-1")
     assert f'user "{role}"' in problem["message"]
     assert cluster.typed(problem["remedy"]).code == 0
