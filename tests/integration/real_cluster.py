@@ -216,7 +216,9 @@ class RealCluster:
         It runs in this process, because a new process for each check would load the machine.
         """
         if self._opened is None:
-            self._opened = Cluster.load(str(self.env), environ={}, cwd=self.env.parent)
+            # An env file from `recover-env` has no sudo password.
+            environ = operators_variables()
+            self._opened = Cluster.load(str(self.env), environ=environ, cwd=self.env.parent)
         document = dict(self._opened.status(patient=True).as_dict())
         return document | {"problems": relevant_problems(document)}
 

@@ -14,6 +14,7 @@ from tests.client.engine import pause_container
 from tests.extent import first_line
 from tests.integration.access.proxied_cluster import ProxiedCluster
 from tests.integration.ports import free_base_port
+from tests.integration.problems import problems
 from tests.integration.queries import sql
 
 IS_READY = """set -e
@@ -95,8 +96,8 @@ def test_reads_go_to_the_primary_while_an_edited_rule_of_the_standby_rejects_the
         lambda: cluster.python(attempt, "--read") == "False", timeout_s=30, what="reads fall back"
     )
     cluster.wait_for_verdict("degraded")
-    (problem,) = cluster.status()["problems"]
-    assert (problem["code"], problem["node"]) == ("standby-rejects-logins", "node-1")
+    (problem,) = problems(cluster, "standby-rejects-logins")
+    assert problem["node"] == "node-1"
     assert f'user "{role}"' in problem["message"]
     assert cluster.typed(problem["remedy"]).code == 0
     wait_until(
