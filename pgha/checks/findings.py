@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -50,8 +51,11 @@ class Checkup:
         counts += [f"{doubtful} warning{'s' * (doubtful > 1)}"] if doubtful else []
         return f"{self.cluster}: {len(self.findings)} checks, {', '.join(counts)}."
 
-    def as_dict(self) -> dict[str, Any]:
-        """Return the findings as the JSON document that `doctor --json` prints."""
+    def as_dict(self, shown: Callable[[str], str] = str) -> dict[str, Any]:
+        """Return the findings as the JSON document that `doctor --json` prints.
+
+        shown: converts each message and remedy; by default to a plain string.
+        """
         return {
             "cluster": self.cluster,
             "wrong": self.count(Level.WRONG),
@@ -61,8 +65,8 @@ class Checkup:
                     "level": f.level.value,
                     "check": f.code,
                     "where": f.node,
-                    "message": f.message,
-                    "remedy": f.remedy or None,
+                    "message": shown(f.message),
+                    "remedy": shown(f.remedy) or None,
                 }
                 for f in self.findings
             ],

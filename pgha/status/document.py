@@ -5,6 +5,7 @@ Pure.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
@@ -70,13 +71,21 @@ class Status:
         """True if the cluster is unhealthy, or has a problem that an operator must resolve."""
         return self.verdict is not Verdict.HEALTHY or any(map(needs_operator, self.problems))
 
-    def as_dict(self) -> dict[str, Any]:
-        """Return the JSON document of `status --json` (docs/reference/json.md)."""
+    def as_dict(self, shown: Callable[[str], str] = str) -> dict[str, Any]:
+        """Return the JSON document of `status --json` (docs/reference/json.md).
+
+        shown: converts each message and remedy; by default to a plain string.
+        """
         return {
             "cluster": self.state.topology.cluster,
             "verdict": self.verdict.value,
             "problems": [
-                {"code": p.code, "node": p.node, "message": p.message, "remedy": p.remedy}
+                {
+                    "code": p.code,
+                    "node": p.node,
+                    "message": shown(p.message),
+                    "remedy": shown(p.remedy),
+                }
                 for p in self.problems
             ],
             "primary": self.primary,

@@ -216,5 +216,5 @@ def escalate_problem(problem: Problem, attempts: Sequence[Attempt], state: Clust
         remedy = remedy.then(failed.command)
     reason = failed.error.rstrip(".")
     cause = "" if reason.rpartition(": ")[2] in problem.message else f": {reason}"
-    message = f"{problem.message} `{failed.command}` has failed{cause}."
+    message = Remedy(problem.message, " `", failed.command, f"` has failed{cause}.")
     return replace(problem, message=message, remedy=remedy)

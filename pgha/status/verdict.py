@@ -232,8 +232,11 @@ def _unfinished_init_problems(state: ClusterState) -> Iterator[Problem]:
     yield Problem(
         "init-unfinished",
         names[0],
-        f"`{inv(command.commands[0].command)}` has not finished setting up {who}, which cannot "
-        "take part in a failover yet.",
+        Remedy(
+            "`",
+            inv(command.commands[0].command),
+            f"` has not finished setting up {who}, which cannot take part in a failover yet.",
+        ),
         command if state.primary or not is_rebuild else no_primary_remedy(state),
     )
 

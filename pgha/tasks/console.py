@@ -104,7 +104,7 @@ class Printer:
 
     def status(self, status: Status) -> None:
         if self.caller.as_json:
-            self.document(self._with_rewritten_commands(status.as_dict(), "problems"))
+            self.document(status.as_dict(self.caller.typed))
             return
         print(self._status_text(status), file=self.out, flush=True)
 
@@ -119,7 +119,7 @@ class Printer:
 
     def checkup(self, checkup: Checkup) -> None:
         if self.caller.as_json:
-            self.document(self._with_rewritten_commands(checkup.as_dict(), "findings"))
+            self.document(checkup.as_dict(self.caller.typed))
             return
         from pgha.checks.view import print_checkup
 
@@ -352,19 +352,6 @@ class Printer:
 
     def _colorize(self, line: str, style: str, stream: TextIO) -> str:
         return f"\x1b[{style}m{line}\x1b[0m" if style and supports_color(stream) else line
-
-    def _with_rewritten_commands(
-        self, document: Mapping[str, object], rows: str
-    ) -> dict[str, object]:
-        """Return the document with the commands in its `rows` rewritten for this operator."""
-        found = document[rows]
-        assert isinstance(found, list | tuple)
-
-        def typed(value: object) -> object:
-            return self.caller.typed(value) if isinstance(value, str) else value
-
-        texts = [{**r, **{k: typed(r[k]) for k in ("message", "remedy")}} for r in found]
-        return {**document, rows: texts}
 
 
 def as_sentence(text: str) -> str:

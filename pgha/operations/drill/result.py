@@ -143,7 +143,7 @@ class Drill:
             "rto_s": self.rto_s,
             "events": [{**asdict(each), "gap_s": each.gap_s} for each in self.events],
             "restore": asdict(self.restore) if self.restore else None,
-            "failures": [asdict(each) for each in self.failures],
+            "failures": [{**asdict(each), "remedy": str(each.remedy)} for each in self.failures],
             "notes": list(self.notes),
             "versions": dict(self.versions),
             "hosts": dict(self.hosts),

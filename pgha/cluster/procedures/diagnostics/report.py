@@ -130,6 +130,10 @@ def _section_builders(
     def shown(document: object) -> str:
         return json.dumps(redactor.document(document), indent=1, ensure_ascii=False)
 
+    def with_commands(text: str) -> str:
+        """Keep a remedy as it is, so that the redactor can tell its commands from its values."""
+        return text
+
     def settings() -> str:
         return "\n".join(
             f"{s.name}={redactor.mask_secrets(s.value)}  # {s.origin}" for s in config(context)
@@ -148,8 +152,8 @@ def _section_builders(
     return {
         "config": settings,
         "postgresql.conf": server_settings,
-        "status": lambda: shown(status(context, patient=True).as_dict()),
-        "doctor": lambda: shown(doctor(context).as_dict()),
+        "status": lambda: shown(status(context, patient=True).as_dict(with_commands)),
+        "doctor": lambda: shown(doctor(context).as_dict(with_commands)),
         "history": lambda: shown(read_history(context).as_dict()),
         "backups": lambda: shown(list_backups(context, life=None, verify=False).as_dict()),
         "logs": logs,
