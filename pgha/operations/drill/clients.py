@@ -62,6 +62,21 @@ class Hop(NamedTuple):
     port: int
 
 
+def original_clients(hops: Mapping[int, Hop]) -> dict[int, Hop]:
+    """Return a proxy's clients by local port, with the connections through its queue resolved.
+
+    A connection that was retried while there was no primary passes through the same proxy again,
+    which then sees itself as the client.
+    """
+    found = dict(hops)
+    for port, hop in hops.items():
+        seen = {port}
+        while hop.address.startswith("127.") and hop.port in hops.keys() - seen:
+            seen.add(hop.port)
+            found[port] = hop = hops[hop.port]
+    return found
+
+
 @dataclass(frozen=True)
 class Routes:
     """What is needed to follow a session back from a server.

@@ -13,7 +13,7 @@ from pgha.commands import docker, session
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo
 from pgha.limits import DOCKER_S
-from pgha.operations.drill.clients import Hop, Routes, Session, trace_sessions
+from pgha.operations.drill.clients import Hop, Routes, Session, original_clients, trace_sessions
 from pgha.operations.drill.plan import DATABASE
 from pgha.operations.local_proxies import Proxies
 from pgha.programs.sending import program
@@ -64,7 +64,10 @@ def _read_routes(
     script = program("drill_hops.py")
     jobs = {key: partial(_run, access, key[0], name, *script) for key, name in places.items()}
     listed = run_all_or_raise(jobs, timeout_s=DOCKER_S)
-    hops = {key: {port: Hop(b, *to) for b, port, *to in rows} for key, rows in listed.items()}
+    hops = {
+        key: original_clients({port: Hop(b, *to) for b, port, *to in rows})
+        for key, rows in listed.items()
+    }
     own = {node.address: node.name for node in topology.nodes}
     ours = {name: node.name for node in topology.nodes for name in (node.container, node.pooler)}
     relays, names = dict[str, tuple[str, Mapping[int, Hop]]](), dict[tuple[str, str], str]()

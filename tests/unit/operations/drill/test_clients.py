@@ -12,6 +12,7 @@ from pgha.operations.drill.clients import (
     Session,
     judge_return,
     learn_habits,
+    original_clients,
     trace_sessions,
     with_exits,
 )
@@ -36,6 +37,13 @@ def origins(ports_at_the_proxy):
 
 def test_a_session_is_traced_through_a_gateway_and_a_proxy_unless_it_has_ended():
     assert origins([101]) == ["shop_web on app1", "198.51.100.4"]
+
+
+def test_a_connection_that_waited_in_the_proxys_queue_keeps_its_client():
+    web, local = Hop("primary", "172.18.0.3", 5), Hop("primary", "127.0.0.1", 9)
+    again, twice = Hop("primary", "127.0.0.1", 100), Hop("primary", "127.0.0.1", 101)
+    found = original_clients({100: web, 101: again, 102: twice, 103: local})
+    assert found == {100: web, 101: web, 102: web, 103: local}
 
 
 def test_behind_nat_only_the_application_host_is_known():
