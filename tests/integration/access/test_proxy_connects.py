@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import json
+
+from pgha.operations.drill.clients import Hop, original_clients
 from pgha.provision.proxy import proxy_files
 from pgha.settings.load import parse
 from pgha.settings.proxy import ProxyAddress
 from pgha.settings.topology import topology
 from tests.client.client import client_image, docker
 from tests.integration.image import IMAGE, SOURCE
+from tests.integration.real_cluster import ROOT
 
 SETTINGS = "PUBLISH=127.0.0.2,127.0.0.3\nPOOLER_PORT=6432\nMONITOR_PORT=9630\nMONITOR_PUBLISH=on"
 # Simulates a lost host with a listener whose full queue drops every SYN. Prints each client's
@@ -96,3 +100,43 @@ def test_thousands_of_sessions_are_closed_in_parts_between_which_routes_can_chan
     )
     said = docker(*container, IMAGE, "-c", CROWD)
     assert said.split()[-4:] == ["True", "True", "False", "2500"]
+
+
+# The node refuses a client, which is retried into the queue, and then gets another primary.
+QUEUED = """
+import socket, sys
+sys.path.append("/usr/lib/pgha")
+from pgha.node.proxy.haproxy import HAProxy
+from pgha.protocol.proxy import ProxyConfig
+haproxy = HAProxy()
+text = '''listen primary
+ bind :1
+ option redispatch 1
+ retries 150
+ timeout connect 100ms
+ server _queue 127.0.0.1:1 backup disabled
+ server node 127.0.0.1:2'''
+assert haproxy.load(ProxyConfig(text), "") == ""
+haproxy.ping()
+client = socket.create_connection(("127.0.0.1", 1), 30, ("127.0.0.9", 0))
+while " be=primary " not in haproxy._ask(haproxy._worker, "show sess"): pass
+closed = ("set maxconn frontend primary 0", "set server primary/_queue state ready")
+haproxy.send((*closed, "set server primary/node state maint"))
+while "srv=_queue" not in haproxy._ask(haproxy._worker, "show sess"): pass
+listener = socket.create_server(("127.0.0.1", 2))
+haproxy.send(("set server primary/node state ready", "set maxconn frontend primary 100"))
+server, (_, port) = listener.accept()
+server.send(b"x"), client.recv(1)
+print(port)
+exec(sys.stdin.read())
+"""
+
+
+def test_the_drill_finds_the_client_of_a_connection_that_was_retried_into_the_queue():
+    container = ("run", "--rm", "-i", "--init", "--net=none", "--entrypoint=timeout")
+    script = (ROOT / "pgha/programs/drill_hops.py").read_text()
+    said = docker(*container, IMAGE, "60", "python3", "-c", QUEUED, stdin=script)
+    port, rows = map(json.loads, said.splitlines()[-2:])
+    hops = {own: Hop(backend, *client) for backend, own, *client in rows}
+    assert hops[port].address == "127.0.0.1"
+    assert original_clients(hops)[port].address == "127.0.0.9"
