@@ -81,7 +81,7 @@ def recover_env(cluster, folder, *words, check=0, is_lost=False, **environ):
 
 def test_the_env_file_is_rebuilt_from_a_node(cluster, tmp_path):
     recover_env(cluster, tmp_path)
-    never_stored = {"SUDO_PASSWORD": cluster.settings.sudo_password}
+    never_stored = {"SUDO_PASSWORD": cluster.settings.sudo_password.reveal()}
     assert load("back", environ=never_stored, cwd=tmp_path) == cluster.settings
     assert "already exists" in recover_env(cluster, tmp_path, check=3)
 
