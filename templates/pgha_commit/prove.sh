@@ -11,7 +11,8 @@ trap 'pg_ctl stop --silent --mode immediate; rm -rf "$PGHOST"' EXIT
 ask() { psql --no-psqlrc --quiet --no-align --tuples-only --command "$1"; }
 
 give_up() {
-    echo "$1"
+    # A failed build shows the lines that look like a compiler's errors.
+    echo "prove.sh: error: $1"
     tail -n 5 server.log
     exit 1
 }

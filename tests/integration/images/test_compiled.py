@@ -78,6 +78,11 @@ def test_each_pcp_program_acts_on_its_own_name():
     assert len({line.split()[0] for line in lines.splitlines()}) == 15
 
 
+def unique_comment(file):
+    """Return a comment in the file's language that keeps the file out of the build cache."""
+    return f"{'//' if file.endswith('.c') else '#'} Not cached: {uuid.uuid4()}\n"
+
+
 @pytest.fixture
 def altered(tmp_path, monkeypatch):
     """Yield a cluster, and a function that builds its image with some templates changed."""
@@ -88,7 +93,7 @@ def altered(tmp_path, monkeypatch):
     def build(*changes):
         assert all(old in read_template(file) for file, old, _ in changes)
         changed = {
-            file: read_template(file).replace(old, new) + f"# Not cached: {uuid.uuid4()}\n"
+            file: read_template(file).replace(old, new) + unique_comment(file)
             for file, old, new in changes
         }
         monkeypatch.setattr(
