@@ -4,6 +4,8 @@ import signal
 
 import pytest
 
+from pgha import Cluster
+from pgha.cluster.procedures.migration import move as procedure
 from pgha.waiting import wait_until
 from tests.extent import in_soak
 from tests.integration.migration.moves import new_database, source_server
@@ -66,3 +68,20 @@ def test_a_killed_take_over_can_be_run_again_and_no_row_is_lost(move, acknowledg
     move.run("--take-over")
     move.assert_has(acknowledged)
     assert move.server.sql("TABLE pg_replication_slots") == ""
+
+
+def test_a_take_over_goes_on_if_an_earlier_one_closes_the_source_before_it_is_inspected(
+    move, monkeypatch
+):
+    second, look = new_database(move.cluster, move.server), procedure.look_from_container
+    second.run("--follow")
+
+    def look_late(*arguments):
+        second.run("--take-over")
+        return look(*arguments)
+
+    monkeypatch.setattr(procedure, "look_from_container", look_late)
+    with Cluster.load(str(move.cluster.env), environ={}) as cluster:
+        outcome = cluster.move_finish()
+    assert "has already taken over" in outcome.plan.title
+    second.assert_has(range(1, 1001))

@@ -154,7 +154,13 @@ def take_over(
     if move is None:
         return migrate.take_over_physically(context, request, dry_run=dry_run, confirm=confirm)
     changing, server, prepared = context.changing, request.server, None
-    notes = _current_differences(context, move, server) if move.phase is Phase.FOLLOWING else ()
+    try:
+        notes = _current_differences(context, move, server) if move.phase is Phase.FOLLOWING else ()
+    except (Failed, Refused):
+        # The verb of an interrupted command goes on, and may have closed the source just now.
+        notes, move = (), _required(migrate.read_move(context))
+        if move.phase is Phase.FOLLOWING:
+            raise
     for note in notes:
         context.listener.said(note)
     # Separate verbs, so that an interrupted comparison does not go on to close the source.
