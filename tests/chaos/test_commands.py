@@ -38,6 +38,10 @@ def test_agents_finish_or_undo_an_interrupted_switchover(
     with cluster.scenario() as s:
         cluster.interrupt_with_signal("failover", at=at, by=by)
         s.writes_go_on()
+    # Whichever they did, typing the command again leads to the primary that it was to make.
+    cluster.wait_for_verdict("healthy")
+    cluster.inv("failover")
+    assert cluster.status()["primary"] == s.standby
 
 
 @soak
