@@ -180,7 +180,7 @@ def test_a_connection_runs_commands_on_the_primarys_host(cluster, opened, tmp_pa
     connection = opened.connection()
     assert isinstance(connection, fabric.Connection)
     quietly = {"hide": True, "in_stream": False}
-    names = connection.run("docker ps --format '{{.Names}}'", **quietly).stdout.split()
+    names = connection.sudo("docker ps --format '{{.Names}}'", **quietly).stdout.split()
     assert cluster.container("node-0") in names
     (tmp_path / "sent").write_text(TRICKY_TEXT)
     there = connection.run("mktemp", **quietly).stdout.strip()

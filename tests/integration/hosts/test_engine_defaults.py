@@ -36,7 +36,7 @@ def cluster(tmp_path):
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory):
+def running(tmp_path_factory, engine_with):
     """A node with a pooler and a repository, on an engine with a low soft limit on open files.
 
     Its tests run in order.
@@ -45,13 +45,13 @@ def running(tmp_path_factory):
     more = {"POOLER_PORT": "6432", "BACKUP_REPO": str(place / "backups"), **ONE_NODE}
     made = RealCluster("soft", place, **more)
     try:
-        made.inv("init", environ=engine_with(place, "--ulimit nofile=1024:10000"))
+        made.inv("init", environ=engine_with("--ulimit nofile=1024:10000"))
         yield made
     finally:
         made.tear_down()
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def engine_with(tmp_path_factory):
     """Yield a function for an environment whose host adds some options to every container."""
     directory = tmp_path_factory.mktemp("engine")
