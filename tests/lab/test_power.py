@@ -5,10 +5,12 @@ one left unsynced.
 """
 
 import re
+from itertools import combinations
 
 import pytest
 
 from lab import Lab
+from pgha import Cluster
 from tests.chaos.cut_times import random_cut_delay
 from tests.chaos.power import kill_command
 from tests.chaos.watch import until
@@ -57,6 +59,16 @@ class PoweredLab:
             return self.lab.on(host, *words, check=False).stdout.strip() == "f"
 
         until(lambda: any(map(is_primary, HOSTS)), timeout_s=RECOVERY_S, what="there is a primary")
+
+    def wait_for_swarm(self, has_leader):
+        """Wait until every host agrees that the Swarm has a leader, or that it has none."""
+        ask = ("docker", "info", "--format={{.Swarm.LocalNodeState}}{{.Swarm.Error}}")
+
+        def agrees(host):
+            return (self.lab.on(host, *ask).stdout.strip() == "active") == has_leader
+
+        what = f"the Swarm has {'a' if has_leader else 'no'} leader"
+        until(lambda: all(map(agrees, FINAL_HOSTS)), timeout_s=RECOVERY_S, what=what)
 
     def finish_and_cut(self, line):
         """Rerun the command, following its advice if it fails, and then cut the power."""
@@ -190,6 +202,19 @@ def test_destroy_keeps_the_data_despite_power_failures(site):
 
 
 def test_destroy_leaves_nothing_behind_despite_power_failures(site):
+    """Hosts that boot together may elect their Swarm's leader only while the command runs."""
     site.cut_during("destroy --data --yes", at=r"docker container rm", within_s=1.0)
-    site.finish_and_cut("destroy --data --yes")
+    for pair in combinations(FINAL_HOSTS, 2):
+        site.lab.cut(*pair)
+    site.wait_for_swarm(has_leader=False)
+
+    def reconnect_and_confirm(_):
+        site.lab.heal()
+        site.wait_for_swarm(has_leader=True)
+        return True
+
+    with Cluster.load(str(site.cluster.env), environ={}) as cluster:
+        outcome = cluster.destroy(data=True, confirm=reconnect_and_confirm)
+    assert "Remove the hosts' Swarm labels" in [each.step.title for each in outcome.done]
+    site.power.cut()
     assert site.leftovers("/etc/systemd", "/data") == ""

@@ -125,15 +125,23 @@ class Removal:
                     None, (self._delete_directories_step(h, n) for h, n in self._nodes if self.data)
                 )
             ),
-            *(
-                ()
-                if self.obstacles
-                else (
-                    self._remove_labels_step() if self.data else None,
-                    self._remove_network_steps(),
-                )
-            ),
+            *self._shared_stages(),
         )
+
+    def _shared_stages(self) -> tuple[Stage, ...]:
+        """Return the stages for the labels and networks, which need every host and the Swarm."""
+        if self.obstacles:
+            return ()
+        labels = self._remove_labels_step() if self.data else None
+        return stages(labels, self._remove_network_steps())
+
+    def postponed_stages(self, now: Removal) -> tuple[Stage, ...]:
+        """Return the stages that were left out for lack of a Swarm, if it has recovered by `now`.
+
+        A host that was unreachable is different: the operator was told that it stays untouched.
+        """
+        lacked_swarm = self.obstacles and not any(host.error for host in self.hosts)
+        return now._shared_stages() if lacked_swarm else ()
 
     @property
     def remaining_work(self) -> tuple[str, ...]:

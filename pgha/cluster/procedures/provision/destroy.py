@@ -25,7 +25,7 @@ from pgha.operations import policies
 from pgha.operations.cleanup.destroy import Removal, archiving_primary, plan_stop_and_archive
 from pgha.operations.execute import Outcome, StepDone, after_steps, execute, unobserved_state
 from pgha.operations.packages import combine_refusals
-from pgha.operations.plan import Plan
+from pgha.operations.plan import Plan, Stage
 from pgha.operations.units import inspect_units
 from pgha.settings.variables import Settings
 from pgha.status.move import CANCEL, unfinished_move
@@ -63,7 +63,11 @@ def destroy(context: Context, *, data: bool, dry_run: bool, confirm: Confirm | N
             with after_steps(done):
                 done += part().done
         with after_steps(done):
-            _require_all_removed(context, data, removal if not done else None)
+            left = _list_resources(context, data) if done else removal
+            if postponed := removal.postponed_stages(left):
+                done += _remove_resources(context, postponed).done
+                left = _list_resources(context, data)
+            _require_all_removed(context, left)
         _delete_local_files(context, data)
     return Outcome(plan, tuple(done), unobserved_state(access.topology), time.monotonic() - begun)
 
@@ -133,7 +137,7 @@ def _destroy_phases(
     if _needs_orderly_stop(removal, state):
         yield partial(context.changing.change, policies.STOP, plan_stop_and_archive, dry_run=False)
     yield partial(proxies.after, Outcome(Plan(""), (), state, 0.0), dry_run=False)
-    yield partial(_remove_resources, context, removal, unobserved_state(state.topology))
+    yield partial(_remove_resources, context, removal.stages())
     yield partial(run_on_hosts, context, _plan_firewall_removal(context, removal))
 
 
@@ -169,9 +173,10 @@ def _remove_units(context: Context, removal: Removal, *, dry_run: bool) -> Outco
     return change_units(context, hosts, remove=True, dry_run=dry_run)
 
 
-def _remove_resources(context: Context, removal: Removal, state: ClusterState) -> Outcome:
-    plan = Plan("Remove the cluster from its hosts", removal.stages())
+def _remove_resources(context: Context, stages: tuple[Stage, ...]) -> Outcome:
+    plan = Plan("Remove the cluster from its hosts", stages)
     plan = plan.within(context.settings.compose_http_timeout)
+    state = unobserved_state(context.access.topology)
     try:
         return execute(plan, state, context.access.world, context.changing.guarded())
     except PghaError as error:
@@ -179,16 +184,15 @@ def _remove_resources(context: Context, removal: Removal, state: ClusterState) -
         raise
 
 
-def _require_all_removed(context: Context, data: bool, known: Removal | None) -> None:
-    """Wait until the hosts have none of the cluster's resources.
+def _require_all_removed(context: Context, left: Removal) -> None:
+    """Wait until the hosts have none of the cluster's resources, which are now those of `left`.
 
     Raises Failed if some remain.
-    known: an inventory that is still current, which saves the first check of the hosts.
     """
-    limit, left = Deadline(REMOVAL_DELAY_S), known or _list_resources(context, data)
+    limit = Deadline(REMOVAL_DELAY_S)
     while not left.obstacles and left.remaining_work and not limit.passed:
         time.sleep(SETTLES_PAUSE_S)
-        left = _list_resources(context, data)
+        left = _list_resources(context, left.data)
     if left.obstacles:
         raise Failed(
             "The cluster is not fully removed: its networks remain. Retry when all hosts respond.",
