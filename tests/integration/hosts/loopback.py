@@ -117,7 +117,7 @@ def start(folder: Path, *options: str, user: str = "", prefix: tuple[str, ...] =
         "".join(f"{option}\n" for option in options)
         + f"Port {port}\nListenAddress 127.0.0.1\nHostKey {folder}/host_key\nPidFile none\n"
         f"AuthorizedKeysFile {folder}/authorized_keys\nStrictModes no\nUsePAM no\nUseDNS no\n"
-        "PermitRootLogin yes\nPasswordAuthentication no\n"
+        "PermitRootLogin yes\nPasswordAuthentication no\nSubsystem sftp internal-sftp\n"
     )
     Path("/run/sshd").mkdir(exist_ok=True)
     program = shutil.which("sshd", path="/usr/sbin:/usr/local/sbin")
