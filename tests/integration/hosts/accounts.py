@@ -52,10 +52,8 @@ def start(folder: Path) -> Loopback:
     """Start the server. Its ssh_config logs in as SUDO_WITH_PASSWORD unless a user is named."""
     assert shutil.which("sudo"), "sudo is not installed: run bin/have-docker --tests"
     _write_accounts(folder)
-    namespace = ("setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--propagation", "slave")
-    return loopback.start(
-        folder, user=SUDO_WITH_PASSWORD, prefix=(*namespace, "sh", "-c", _PREPARE, str(folder))
-    )
+    prefix = ("setpriv", "--pdeathsig", "KILL", *loopback.in_mount_namespace(_PREPARE, folder))
+    return loopback.start(folder, user=SUDO_WITH_PASSWORD, prefix=prefix)
 
 
 def _write_accounts(folder: Path) -> None:

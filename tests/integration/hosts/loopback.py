@@ -20,6 +20,19 @@ from pgha.protocol.topology import LOCAL_HOST
 from pgha.waiting import Deadline, wait_until
 
 ALIAS = "box"
+# A new mount namespace copies every mount. Its copy of another test's disk would keep that disk
+# attached when the test simulates a power failure.
+_RELEASE_TEST_DISKS = """\
+for disk in $(findmnt -rno TARGET,SOURCE | sed -n '/pytest-/s| /dev/loop.*||p' | sort -r); do
+    umount --lazy "$disk"
+done
+"""
+
+
+def in_mount_namespace(script: str, argument: Path) -> tuple[str, ...]:
+    """Return a prefix that runs a script in a new mount namespace, with `argument` as its $0."""
+    namespace = ("unshare", "--mount", "--propagation", "slave")
+    return (*namespace, "sh", "-c", _RELEASE_TEST_DISKS + script, str(argument))
 
 
 def keygen(path: Path) -> str:

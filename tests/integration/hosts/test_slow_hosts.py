@@ -31,7 +31,7 @@ def server_with_slow_sessions(folder, script):
     """Run a server that delays a login's first channel, as systemd's user manager does."""
     (folder / "session.sh").write_text(script)
     (folder / "pam").write_text(PAM.format(script=folder / "session.sh"))
-    prefix = ("unshare", "--mount", "sh", "-c", MOUNT, str(folder / "pam"))
+    prefix = loopback.in_mount_namespace(MOUNT, folder / "pam")
     server = loopback.start(folder, "UsePAM yes", prefix=prefix)
     try:
         yield server
