@@ -38,6 +38,27 @@ from pgha.waiting import Deadline
 _PIECE_BYTES = 256 * 1024
 # How long a session's program may take to exit after its input is closed.
 _EXIT_GRACE_S = scaled(1.0)
+# How long the PID of a program that is to be killed may take to arrive. A shell that prints it
+# only after the channel is closed ends with SIGPIPE, and never starts the program.
+_PID_WAIT_S = scaled(1.5)
+
+
+def _await_pid(channel: RawChannel, head: PidHeader, reading: threading.Lock) -> None:
+    """Wait for the PID line of a program that was just started, and discard other output.
+
+    reading: held by any thread that reads the channel, which then finds the PID itself.
+    """
+    limit = Deadline(_PID_WAIT_S)
+    while head.pid is None and not limit.passed:
+        if reading.acquire(blocking=False):
+            try:
+                if channel.recv_ready():
+                    head.strip(channel.recv(CHUNK_BYTES))
+                    continue
+            finally:
+                reading.release()
+        if channel.status_event.wait(0.005):
+            return
 
 
 class SshChannel:
@@ -79,7 +100,7 @@ class SshChannel:
             if self._channel.exit_status < 0 and not self._channel.get_transport().is_active():
                 raise self._connection_lost_error(command)
         except BaseException:
-            close_with_timeout(lambda: self._kill_and_close(command))
+            close_with_timeout(lambda: self._kill_and_close(command, deadline))
             raise
         self._channel.close()
         status = self._channel.exit_status
@@ -167,9 +188,11 @@ class SshChannel:
             details=error_lines(f"{self._head.noise}\n{stderr}"),
         )
 
-    def _kill_and_close(self, command: Command) -> None:
+    def _kill_and_close(self, command: Command, deadline: Deadline) -> None:
         """Kill the remote command if the server is still reachable, and close the channel."""
         try:
+            if not deadline.passed:
+                _await_pid(self._channel, self._head, threading.Lock())
             if self._head.pid is not None and not self._channel.status_event.is_set():
                 self._kill(self._head.pid, command)
         finally:
@@ -262,16 +285,17 @@ class SshStream:
         self._channel, self._head, self._kill = channel, head, kill
         self._stdout = self._stderr = b""
         self._begun = time.monotonic()
+        self._reading = threading.Lock()
         channel.settimeout(None)
         self._stderr_reader = threading.Thread(target=self._collect_stderr, daemon=True)
         self._stderr_reader.start()
 
     def read(self) -> bytes:
         while True:
-            piece = self._channel.recv(CHUNK_BYTES)
-            if not piece:
-                return b""
-            if output := self._head.strip(piece):
+            with self._reading:
+                piece = self._channel.recv(CHUNK_BYTES)
+                output = self._head.strip(piece)
+            if output or not piece:
                 return output
 
     def write(self, data: bytes) -> None:
@@ -302,11 +326,9 @@ class SshStream:
     def _kill_and_close(self) -> None:
         channel = self._channel
         try:
-            if not channel.status_event.is_set():
-                if self._head.pid is None and channel.recv_ready():
-                    self._head.strip(channel.recv(CHUNK_BYTES))
-                if self._head.pid is not None:
-                    self._kill(self._head.pid, self._command)
+            _await_pid(channel, self._head, self._reading)
+            if self._head.pid is not None and not channel.status_event.is_set():
+                self._kill(self._head.pid, self._command)
         finally:
             channel.close()
 
