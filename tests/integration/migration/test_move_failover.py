@@ -70,7 +70,7 @@ def test_a_killed_take_over_can_be_run_again_and_no_row_is_lost(move, acknowledg
     assert move.server.sql("TABLE pg_replication_slots") == ""
 
 
-def test_a_take_over_goes_on_if_an_earlier_one_closes_the_source_before_it_is_inspected(
+def test_a_take_over_continues_if_an_earlier_one_closes_the_source_before_it_is_inspected(
     move, monkeypatch
 ):
     second, look = new_database(move.cluster, move.server), procedure.look_from_container

@@ -157,7 +157,7 @@ def take_over(
     try:
         notes = _current_differences(context, move, server) if move.phase is Phase.FOLLOWING else ()
     except (Failed, Refused):
-        # The verb of an interrupted command goes on, and may have closed the source just now.
+        # The verb of an interrupted command continues, and may have closed the source just now.
         notes, move = (), _required(migrate.read_move(context))
         if move.phase is Phase.FOLLOWING:
             raise
