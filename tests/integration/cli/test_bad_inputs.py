@@ -539,7 +539,7 @@ def broken_ssh(case: Case, folder: Path) -> Iterator[dict[str, str]]:
         server = loopback.start(folder)
         nodes = "Host node-0 node-1 node-2\n"
         config = server.folder / "config"
-        config.write_text(config.read_text().replace("Host box behind\n", nodes, 1))
+        config.write_text(config.read_text().replace("Host box behind localhost\n", nodes, 1))
         if "listens" in case.what:
             server.stop()
         elif "speaks" in case.what:
