@@ -22,11 +22,10 @@ _MASTER, _SOURCES = RUN / "master.sock", RUN / "sources"
 REPLY_S = 30.0
 # As in the template.
 MAX_CONNECTIONS = 8000
-# The sessions to close before the routes are checked again, and those of one request.
-CLOSE_AT_ONCE, CLOSE_PER_REQUEST = 1000, 100
-# State 8 is "established". If HAProxy closes a session that is still connecting, it leaves the
-# client waiting for ever.
-_SESSION = re.compile(r"^(0x\w+): .* be=(\S+) srv=(\S+) .* (?:scb|s1)=\[8,", re.MULTILINE)
+# A session's backend and server, and the state of its connection to that server.
+_SESSION = re.compile(r"^0x\w+: .* be=(\S+) srv=(\S+) .* (?:scb|s1)=\[(\d+),", re.MULTILINE)
+# In the lower states, a session is still connecting.
+_ESTABLISHED = 8
 
 
 def attached_subnets() -> str:
@@ -116,18 +115,32 @@ class HAProxy:
     def close_sessions(self, closes: Callable[[str, str], bool]) -> bool:
         """Close sessions by their backend and server, also in the workers from before a reload.
 
-        Return whether some may be left.
+        Return whether some are left.
         """
         workers = re.findall(r"^(\d+) +worker", self._ask(_MASTER, "show proc"), re.MULTILINE)
-        commands = [
-            f"@!{worker} shutdown session {session}"
-            for worker in workers
-            for session, *server in _SESSION.findall(self._ask(_MASTER, f"@!{worker} show sess"))
-            if closes(*server)
-        ]
-        for first in range(0, min(len(commands), CLOSE_AT_ONCE), CLOSE_PER_REQUEST):
-            self._ask(_MASTER, ";".join(commands[first : first + CLOSE_PER_REQUEST]))
-        return len(commands) > CLOSE_AT_ONCE
+        left = [self._close_in_worker(f"@!{worker}", closes) for worker in workers]
+        return any(left)
+
+    def _close_in_worker(self, worker: str, closes: Callable[[str, str], bool]) -> bool:
+        """Close whole servers, each once no session is connecting to it any more.
+
+        If HAProxy closes a session that is still connecting, it leaves the client waiting for ever.
+        Single sessions cannot be closed safely: they are named by their memory address, which a
+        new session may have by the time the command runs.
+        """
+        in_use = {server for server, state in self._sessions(worker) if state == _ESTABLISHED}
+        if not (servers := {server for server in in_use if closes(*server.split("/"))}):
+            return False
+        self._ask(_MASTER, ";".join(f"{worker} set server {s} state maint" for s in servers))
+        connecting = {server for server, state in self._sessions(worker) if state < _ESTABLISHED}
+        for server in servers - connecting:
+            self._ask(_MASTER, f"{worker} shutdown sessions server {server}")
+        return bool(servers & connecting)
+
+    def _sessions(self, worker: str) -> set[tuple[str, int]]:
+        """Return each `BACKEND/SERVER` that has sessions, with their states."""
+        found = _SESSION.findall(self._ask(_MASTER, f"{worker} show sess"))
+        return {(f"{backend}/{server}", int(state)) for backend, server, state in found}
 
 
 def route_commands(

@@ -36,7 +36,9 @@ CLIENT_CLOSES_S = 0.2
 WAIT_S = 60.0
 # A session may still be connecting when the routes change, so look for sessions this much longer.
 CLOSE_FOR_S = 3.0
-# The same after a host has lost its access. A gateway allows 10 s for the TLS handshake.
+# How soon to look again while such a session delays the closing of the others.
+CLOSE_AGAIN_S = 0.1
+# CLOSE_FOR_S after a host has lost its access. A gateway allows 10 s for the TLS handshake.
 REVOKE_FOR_S = 15.0
 PING_EVERY_S, OFFERS_EVERY_S, REQUEST_S = 5.0, 20.0, 10.0
 
@@ -57,13 +59,14 @@ class Supervisor:
         _serve(OFFER_SOCKET, lambda _: self._config.offer)
         _serve(TRACE_SOCKET, self._connection_ids)
         threading.Thread(target=self._take_offers, daemon=True).start()
+        is_closing = False
         while True:
-            self._changed.wait(proxy.HEARTBEAT_S)
+            self._changed.wait(CLOSE_AGAIN_S if is_closing else proxy.HEARTBEAT_S)
             self._changed.clear()
             with self._lock:
                 self._haproxy.require_running()
                 self._route()
-                self._close_sessions()
+                is_closing = self._close_sessions()
                 self._exit_if_cut_off()
                 if time.monotonic() - self._pinged_at >= PING_EVERY_S:
                     self._check()
@@ -94,16 +97,19 @@ class Supervisor:
         waits = now - self._open_at < WAIT_S
         self._haproxy.send(tuple(route_commands(self._config, routes, addresses, waits=waits)))
 
-    def _close_sessions(self) -> None:
-        """Close some of the sessions of a replaced node, or of a host that has lost its access."""
+    def _close_sessions(self) -> bool:
+        """Close the sessions of a replaced node, or of a host that has lost its access.
+
+        Return whether some are left.
+        """
         is_gateway = self._config.offer is not None
         if time.monotonic() >= self._close_until or not (is_gateway or self._routes.is_open):
-            return
+            return False
         revoked = cache(partial(is_revoked, self._config.clients))
         closes = (lambda backend, _: revoked(backend)) if is_gateway else self._routes.closes
-        if self._haproxy.close_sessions(closes):
+        if are_left := self._haproxy.close_sessions(closes):
             self._close_until = max(self._close_until, time.monotonic() + CLOSE_FOR_S)
-            self._changed.set()
+        return are_left
 
     def _configure(self, config: ProxyConfig) -> str:
         """Put a configuration into effect, and store it. Return the error, or ""."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from pgha.operations.drill.clients import Hop, original_clients
 from pgha.provision.proxy import proxy_files
 from pgha.settings.load import parse
@@ -84,12 +86,12 @@ address = ("127.0.0.1", 1)
 pairs = [(socket.create_connection(address, 30), listener.accept()[0]) for _ in range(2500)]
 for client, server in pairs:
     server.send(b"x"), client.recv(1)
-print(*(haproxy.close_sessions(lambda backend, _: backend == "crowd") for _ in range(3)))
+print(haproxy.close_sessions(lambda backend, _: backend == "crowd"))
 print(sum(client.recv(1) == b"" for client, _ in pairs))
 """
 
 
-def test_thousands_of_sessions_are_closed_in_parts_between_which_routes_can_change():
+def test_thousands_of_sessions_are_closed_at_once():
     container = (
         "run",
         "--rm",
@@ -99,7 +101,71 @@ def test_thousands_of_sessions_are_closed_in_parts_between_which_routes_can_chan
         "--entrypoint=python3",
     )
     said = docker(*container, IMAGE, "-c", CROWD)
-    assert said.split()[-4:] == ["True", "True", "False", "2500"]
+    assert said.split()[-2:] == ["False", "2500"]
+
+
+# A listener with a full queue drops every SYN, so HAProxy's session with it is still connecting.
+STALLED = """
+import socket, sys
+sys.path.append("/usr/lib/pgha")
+from pgha.node.proxy.haproxy import HAProxy
+from pgha.protocol.proxy import ProxyConfig
+haproxy = HAProxy()
+text = '''global
+ nbthread 1
+listen primary
+ bind :1
+ option redispatch 1
+ retries 150
+ timeout connect 1s
+ server old 127.0.0.1:2
+ server new 127.0.0.1:3 disabled'''
+old, new = (socket.create_server(("127.0.0.1", port), backlog=0) for port in (2, 3))
+new.settimeout(20)
+assert haproxy.load(ProxyConfig(text), "") == ""
+haproxy.ping()
+def sessions():
+    return haproxy._ask(haproxy._worker, "show sess")
+def connect_to_stalled(listener):
+    filler = socket.create_connection(listener.getsockname())
+    client = socket.create_connection(("127.0.0.1", 1), 20)
+    while "scb=[5," not in sessions(): pass
+    return client, filler
+def is_answered(client):
+    server = new.accept()[0]
+    return server.send(b"x") and client.recv(1) == b"x"
+def fail_over():
+    haproxy.send(("set server primary/new state ready", "set server primary/old state maint"))
+first, server = socket.create_connection(("127.0.0.1", 1), 20), old.accept()[0]
+server.send(b"x"), first.recv(1)
+"""
+# As a pool does, it replaces its session at the moment when the proxy has chosen to close that.
+RECONNECTS = """
+fail_over()
+made = []
+def closes(backend, name):
+    if name == "old" and not made:
+        first.close(), server.close()
+        while "srv=old" in sessions(): pass
+        made.extend(connect_to_stalled(new))
+    return name == "old"
+while haproxy.close_sessions(closes): pass
+new.accept()
+print(is_answered(made[0]))
+"""
+STILL_CONNECTS = """
+second, filler = connect_to_stalled(old)
+fail_over()
+while haproxy.close_sessions(lambda _, name: name == "old"): pass
+print(first.recv(1) == b"" and is_answered(second))
+"""
+
+
+@pytest.mark.parametrize("scene", [RECONNECTS, STILL_CONNECTS], ids=["new server", "old server"])
+def test_a_client_that_connects_while_sessions_are_closed_reaches_the_new_primary(scene):
+    container = ("run", "--rm", "--init", "--net=none", "--entrypoint=timeout")
+    said = docker(*container, IMAGE, "60", "python3", "-c", STALLED + scene)
+    assert said.split()[-1] == "True"
 
 
 # The node refuses a client, which is retried into the queue, and then gets another primary.
