@@ -16,9 +16,11 @@ _DROP_S = 600.0
 _EFFECTS = (Kind.LOST, Kind.STEPPED_DOWN, Kind.PASSED_OVER, Kind.REJOINED, Kind.REOPENED)
 
 
-def result_text(passed: bool, events: Sequence[str]) -> str:
+def result_text(passed: bool, events: Sequence[str], not_judged: int = 0) -> str:
     """Return a result as the journals have it, such as `failed: kill, restore`."""
-    return f"{PASSED if passed else FAILED}: {', '.join(events) or _NO_EVENT}"
+    # As one more item of the list, earlier releases ignore it.
+    doubt = [f"{not_judged} of the clients not judged"] * bool(passed and not_judged)
+    return f"{PASSED if passed else FAILED}: {', '.join((*(events or [_NO_EVENT]), *doubt))}"
 
 
 def decisive_result(events: Sequence[Event]) -> Event | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -144,6 +144,16 @@ def _find_origin(address: str, port: int, routes: Routes) -> tuple[str, str]:
         return "", ""
     name = _TASK_SUFFIX.sub("", routes.names.get((host, hop.address), "a process"))
     return f"{name} on {host}", hop.backend
+
+
+def removed_containers(origins: Iterable[str], existing: Mapping[str, Iterable[str]]) -> set[str]:
+    """Return the origins that name a container which is no longer on its host.
+
+    existing: the names of each host's containers.
+    """
+    names = {(_TASK_SUFFIX.sub("", n), host) for host, found in existing.items() for n in found}
+    places = {each: re.fullmatch(r"(\S+) on (.+)", each) for each in origins}
+    return {each for each, at in places.items() if at and at.groups() not in names}
 
 
 def _keeps_ports(fingerprint: str, routes: Routes) -> bool:

@@ -12,13 +12,18 @@ from pgha.operations.drill.result import KILL, UNREACHABLE, Drill, DrillEvent, D
 from pgha.operations.drill.traffic import WATCH_S
 
 _LABELS = {KILL: "primary killed", UNREACHABLE: "primary unreachable"}
+_SWITCHOVER_METHOD = "A switchover is that of `pgha failover`."
+_EVENT_METHODS = {
+    KILL: "To kill the primary, all its PostgreSQL processes got SIGKILL.",
+    UNREACHABLE: "To make the primary unreachable, its container dropped all packets, while its "
+    "host kept running.",
+}
 _FAULTS_METHOD = f"""\
 A client on each host inserted about 20 rows a second into the database `{DATABASE}`, through \
 `{{address}}` and without timeouts. *Writes stopped* is the longest time between two acknowledged \
 rows on any host. After each event, all acknowledged rows were looked up on the primary.
 
-A switchover is that of `pgha failover`. To kill the primary, all its PostgreSQL processes got \
-SIGKILL. To make it unreachable, its container dropped all packets, while its host kept running.
+{{events}}
 
 The other clients' sessions were watched for {WATCH_S:g} s before each event. Listeners, \
 replication clients, and clients that ran statements throughout that time had to come back within \
@@ -108,8 +113,9 @@ def markdown(drill: Drill, operator: str) -> str:
     verdict = drill.verdict.replace("failed", "FAILED")
     failures = (f"{label(f.event)}: {f.message} → {f.remedy}" for f in drill.failures)
     trips = (f"{name}: {1000 * each:.1f} ms" for name, each in drill.round_trips_s.items())
+    ways = dict.fromkeys(_EVENT_METHODS.get(e.event, _SWITCHOVER_METHOD) for e in drill.events)
     method = (
-        _FAULTS_METHOD.format(address=drill.address) * bool(drill.events),
+        _FAULTS_METHOD.format(address=drill.address, events=" ".join(ways)) * bool(drill.events),
         _CHECK_METHOD * bool(drill.events and drill.has_check),
         _RESTORE_METHOD * bool(drill.restore),
     )

@@ -31,12 +31,12 @@ class Kind(Enum):
 _GUIDE = "(docs/guides/applications.md)"
 _REMEDIES = {
     Kind.REPLICATION: "restart it with a URL that follows the primary, make it retry after an "
-    "error, and give its logical slot the option `failover`",
-    Kind.LISTENER: "restart it, and make it reconnect and repeat LISTEN after an error",
+    "error, and give its logical slot the failover option",
+    Kind.LISTENER: f"restart it, and make it reconnect and repeat LISTEN after an error {_GUIDE}",
     Kind.POOL: f"restart it, and make its pool test each session before use {_GUIDE}",
     Kind.WORKER: f"restart it, and make its loop reconnect after an error, or exit {_GUIDE}",
 }
-_RESTART_POLICY = "start it, and give it `restart: unless-stopped`"
+_RESTART_POLICY = "start it, and give it the restart policy unless-stopped"
 _TOO_QUIET = "too little traffic"
 _FEWER_SESSIONS = "only some of its busy sessions were seen again"
 # How long to wait for the rest of such sessions. A pool may need fewer than before.
@@ -65,9 +65,12 @@ class Fault(NamedTuple):
 
 
 class Exit(NamedTuple):
-    """A container's exit code, and whether Docker is about to start it again."""
+    """A container's exit code, and whether Docker is about to start it again.
 
-    code: int
+    code: None if the container was removed.
+    """
+
+    code: int | None
     restarts: bool = False
 
 
@@ -77,11 +80,13 @@ class Verdict:
 
     missing: those that had to come back, and did not.
     not_judged: those without evidence either way, each with the reason.
+    successors: for a missing client, a new container that does its work with the same login.
     """
 
     back: tuple[Client, ...] = ()
     missing: Mapping[Client, Fault] = field(default_factory=dict)
     not_judged: Mapping[Client, str] = field(default_factory=dict)
+    successors: Mapping[Client, str] = field(default_factory=dict)
 
     def is_final(self, waited_s: float) -> bool:
         """Tell whether the drill need not wait for the clients any longer."""
@@ -134,7 +139,20 @@ def judge(
             not_judged[client] = found
         else:
             back.append(client)
-    return Verdict(tuple(back), missing, not_judged)
+    origins = {each.origin for each in earlier}
+    newcomers = sorted({c for each in later for c in each if c.origin not in origins})
+    successors = {
+        old: new.origin
+        for old in missing
+        for new in newcomers
+        if _login(new) == _login(old)
+        and not _judge_client(kinds[old], earlier[old], [e.get(new, []) for e in later], gap, False)
+    }
+    return Verdict(tuple(back), missing, not_judged, successors)
+
+
+def _login(client: Client) -> Client:
+    return client.family._replace(origin="")
 
 
 def without_evidence(before: Sample, reason: str) -> Verdict:
@@ -162,13 +180,24 @@ def with_exits(found: Verdict, kinds: Mapping[Client, Kind], exits: Mapping[str,
                 text = f"was a {kind.value}, and keeps exiting with code {code}"
                 missing[client] = Fault(text, "read its log, and correct what ends it")
                 not_judged.pop(client, None)
+        elif client in found.successors:
+            del missing[client]
+            not_judged[client] = f"was apparently replaced by {found.successors[client]}"
+        elif code is None:
+            # Without a verdict, it may have been replaced between two events.
+            is_alone = sum(_login(each) == _login(client) for each in kinds) == 1
+            if client in missing or (is_alone and kind in (Kind.LISTENER, Kind.REPLICATION)):
+                not_judged.pop(client, None)
+                text = f"was a {kind.value}, and its container is gone"
+                missing[client] = Fault(text, _RESTART_POLICY)
         elif code or client in missing or kind in (Kind.LISTENER, Kind.REPLICATION):
             cause = "" if kind is Kind.QUIET else f"was a {kind.value}, and "
             missing[client] = Fault(f"{cause}has exited with code {code}", _RESTART_POLICY)
             not_judged.pop(client, None)
         elif client in not_judged:
             not_judged[client] = "exited with code 0"
-    return Verdict(tuple(each for each in found.back if each not in missing), missing, not_judged)
+    back = tuple(each for each in found.back if each not in missing)
+    return Verdict(back, missing, not_judged, found.successors)
 
 
 def _by_client(sessions: Iterable[Session]) -> dict[Client, list[Session]]:

@@ -220,6 +220,7 @@ def test_a_replication_client_that_does_not_retry_is_named(shop):
 def test_yes_does_not_accept_the_loss_of_unlogged_rows(shop):
     shop.inv("psql", "shop", "-c", "CREATE UNLOGGED TABLE cache AS SELECT 1 AS id")
     try:
+        assert "needs --accept-loss" in shop.inv("drill", "--dry-run").stderr
         said = shop.inv("drill", "--yes", check=3).stderr
         assert "public.cache in shop" in said
         assert "--accept-loss" in said

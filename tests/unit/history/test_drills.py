@@ -48,3 +48,12 @@ def test_a_failure_counts_until_its_event_has_passed():
         journals.wait(60)
         found.append(decisive_result(journals.told().events).cause)
     assert found == ["failed", "failed", "passed"]
+
+
+def test_a_pass_says_how_many_clients_were_not_judged():
+    journals = journals_after_init()
+    journals.verb("node-0", "drill", reason=result_text(False, ["kill"], 2))
+    journals.wait(60)
+    journals.verb("node-0", "drill", reason=result_text(True, ["kill"], 2))
+    found = decisive_result(journals.told().events)
+    assert found.text == "the drill passed: kill, 2 of the clients not judged"

@@ -58,6 +58,10 @@ def drill(
         plan = with_effects(context.access, state, planning.plan_drill(state, events, limits))
         found = Drill(Outcome(plan, (), state, 0.0), datetime.now(UTC), notes=limits)
         if dry_run:
+            if planning.lasting_losses(state, plan) and not accept_loss:
+                listener.said(
+                    "Warning: this drill would destroy something, so it needs --accept-loss."
+                )
             return found
         if not accept_loss:
             planning.require_no_loss(state, plan)

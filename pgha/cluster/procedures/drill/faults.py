@@ -171,13 +171,15 @@ class Faults:
                 run_plan(context, planning.announcement(self.state, verbs.Drill()), self.state)
                 patient = seen.name == UNREACHABLE and was_patient(read_journals(context))
                 kinds = {c: kind for c, kind in self._kinds.items() if c not in self._broken}
-                exits = self._exits() if kinds else {}
+                exits = self._exits([each.origin for each in kinds]) if kinds else {}
                 seen.clients = verdict.with_exits(seen.clients, kinds, exits)
         except PghaError as error:
             if self.state is not None and not seen.is_interrupted:  # Else it is reported already.
                 self._note_interruption(seen, error)
         clients, runs = seen.clients, Tally.of(seen.runs)
         self._broken |= {*clients.missing}
+        for replaced in clients.not_judged.keys() & clients.successors.keys():
+            del self._kinds[replaced]
         event = DrillEvent(
             seen.name,
             seen.victim,

@@ -74,7 +74,8 @@ def file_report(
     if left := [label(each) for each in planning.EVENTS if each not in ran]:
         found = replace(found, notes=(*found.notes, f"Not tested: {', '.join(left)}."))
     failed = {each.event.replace(SWITCHBACK, SWITCHOVER) for each in found.failures}
-    verdict = result_text(found.passed, [e for e in events if e in (failed or ran)])
+    named = [each for each in events if each in (failed or ran)]
+    verdict = result_text(found.passed, named, len(found.clients_not_judged))
     try:
         state = context.access.whole(patient=True)
         run_plan(context, planning.announcement(state, verbs.Drill(reason=verdict)), state)

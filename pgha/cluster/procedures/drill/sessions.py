@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
@@ -14,7 +14,14 @@ from pgha.commands import docker, session
 from pgha.commands.base import Command
 from pgha.commands.docker_output import ContainerInfo
 from pgha.limits import DOCKER_S
-from pgha.operations.drill.clients import Hop, Listing, Routes, original_clients, trace_sessions
+from pgha.operations.drill.clients import (
+    Hop,
+    Listing,
+    Routes,
+    original_clients,
+    removed_containers,
+    trace_sessions,
+)
 from pgha.operations.drill.plan import DATABASE
 from pgha.operations.drill.verdict import Exit, Sample
 from pgha.operations.local_proxies import Proxies
@@ -52,11 +59,18 @@ def read_sessions(
     return Sample(min(each.at for each in listings.values()), tuple(sessions))
 
 
-def read_exits(access: ClusterAccess, proxies: Proxies | None) -> dict[str, Exit]:
-    """Return how each stopped container has exited, by "NAME on HOST". Raises Failed."""
-    return {
+def read_exits(
+    access: ClusterAccess, proxies: Proxies | None, origins: Iterable[str]
+) -> dict[str, Exit]:
+    """Return how each stopped container has exited, by "NAME on HOST". Raises Failed.
+
+    origins: those of the known clients, whose containers may have been removed since.
+    """
+    found = _list_containers(access, proxies)
+    names = {host: [each.name for each in listed.values()] for host, listed in found.items()}
+    return dict.fromkeys(removed_containers(origins, names), Exit(None)) | {
         f"{each.name} on {host}": Exit(each.exit_code, each.state == "restarting")
-        for host, containers in _list_containers(access, proxies).items()
+        for host, containers in found.items()
         for each in containers.values()
         if each.state in ("exited", "restarting")
     }

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgha.operations.drill.clients import Client, Session
+from pgha.operations.drill.clients import Client, Session, removed_containers
 from pgha.operations.drill.verdict import (
     Exit,
     Gap,
@@ -120,6 +120,26 @@ def test_exit_code_0_excuses_no_listener_and_no_busy_client_that_has_gone(
         True
     ] * is_missing
     assert len(found.back) + len(found.missing) + len(found.not_judged) == 1
+
+
+@pytest.mark.parametrize("ended", [Exit(None), Exit(143)])
+def test_a_container_that_another_has_replaced_is_not_missing(ended):
+    other = replace(NEW, client=WEB._replace(origin="web-2 on app1"))
+    exits, kinds = {WEB.origin: ended}, {WEB: Kind.WORKER}
+    found = with_exits(judged([BUSY], [other]), kinds, exits)
+    assert (found.missing, "web-2 on app1" in found.not_judged[WEB]) == ({}, True)
+    # It still runs; or the other does not listen; or the other was there before.
+    assert with_exits(judged([BUSY], [other]), kinds, {}).missing
+    assert with_exits(judged([LISTENER], [other]), {WEB: Kind.LISTENER}, exits).missing
+    assert with_exits(judged([BUSY, replace(other, opened=1.0)], [other]), kinds, exits).missing
+
+
+def test_a_removed_container_is_told_from_a_process_and_from_a_restarted_task():
+    origins = ["web on a", "jobs on a", "a process on a", "10.0.0.7"]
+    assert removed_containers(origins, {"a": ["jobs.1." + "x" * 25]}) == {"web on a"}
+    found = with_exits(judged([BUSY]), {WEB: Kind.WORKER}, {WEB.origin: Exit(None)})
+    assert "container is gone" in found.missing[WEB].text
+    assert with_exits(judged([]), {WEB: Kind.LISTENER}, {WEB.origin: Exit(None)}).missing
 
 
 def test_a_busy_client_in_a_crash_loop_is_not_back():
