@@ -278,13 +278,15 @@ class RealCluster:
     def _files(self) -> Iterator[tuple[str, str]]:
         """Yield the path of each file in the volumes, with the content of the role-defining ones.
 
-        PostgreSQL's own files are skipped. So is the agent's disk check file, which may appear
-        after `init` has ended.
+        PostgreSQL's own files are skipped. So are the agent's disk check file and the temporary
+        file of an atomic write, which may appear after `init` has ended.
         """
         for folder, below, files in os.walk(self.directory / "volumes"):
             below[:] = [b for b in below if b not in ("pgdata", "archive")]
             for name in (*below, *files):
-                if name in (paths.DISK_CHECK.name, paths.HISTORY_COPY.name):
+                if name in (paths.DISK_CHECK.name, paths.HISTORY_COPY.name) or name.endswith(
+                    ".new"
+                ):
                     continue
                 path = Path(folder, name)
                 kept = name in ("state.json", "pool_passwd", "node.json")
