@@ -50,6 +50,9 @@ from pgha.operations.execute import StepDone as StepDone
 from pgha.operations.plan import Plan as Plan
 from pgha.operations.plan import Step as Step
 from pgha.operations.restore.staging import Origin as Origin
+from pgha.operations.update.result import PackageChange as PackageChange
+from pgha.operations.update.result import Update as Update
+from pgha.operations.update.result import UpdateReverted as UpdateReverted
 from pgha.protocol.recovery import Backup as Backup
 from pgha.protocol.report import Certificate as Certificate
 from pgha.protocol.report import Role as Role

@@ -162,3 +162,9 @@ REPOSITORY_S = scaled(60.0)
 LOGIN_S = scaled(15.0)
 # Reading the inventory of all databases. A database not reached in this time gets a warning.
 INVENTORY_S = scaled(30.0)
+# A helper container starts each program of a new image, which takes about two seconds.
+PROGRAMS_START_S = scaled(60.0)
+# An updated standby replays new WAL, or the old primary becomes ready to take over again.
+CATCH_UP_S = scaled(60.0)
+# Updating a host's packages, which may include a kernel and its modules.
+HOST_UPDATE_S = scaled(3600.0)

@@ -2,6 +2,7 @@
 #   suite NAME
 #   source COMPILED_PROGRAM
 #   update SOURCE_PACKAGE INSTALLED AVAILABLE SUITE/COMPONENT
+#   unserved SOURCE_PACKAGE INSTALLED LISTED SUITE/COMPONENT
 # Exits with 69 (EX_UNAVAILABLE) if a repository is unreachable.
 set -eu
 
@@ -13,6 +14,18 @@ refresh() {
 # Every newer version counts: a point release may have superseded a security update.
 if_newer() {
     ! dpkg --compare-versions "$3" gt "$2" || echo "update $*"
+}
+
+# A mirror may list a source that it does not serve. A build would then not change anything.
+report_source() {
+    name=$1
+    shift
+    [ -s /tmp/newer ] || return 0
+    if (cd /tmp && apt-get -qq "$@" -o Acquire::Retries=0 source --download-only "$name" >&2); then
+        cat /tmp/newer
+    else
+        sed 's/^update/unserved/' /tmp/newer
+    fi
 }
 
 refresh
@@ -44,5 +57,6 @@ if [ -e /usr/lib/pgvector/sources.list ]; then
     apt-cache "$@" madison pgvector > /tmp/versions
     while read -r _ _ available _ _ suite _; do
         [ -z "$installed" ] || if_newer pgvector "$installed" "$available" "$suite"
-    done < /tmp/versions
+    done < /tmp/versions > /tmp/newer
+    report_source pgvector "$@"
 fi

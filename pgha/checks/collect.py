@@ -64,6 +64,7 @@ from pgha.status.drains import without_drained
 from pgha.status.notices import all_notices
 from pgha.status.problems import image_problems
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
+from pgha.status.updates import unfinished_update_problems, update_remedy
 from pgha.waiting import at_once
 
 T = TypeVar("T")
@@ -120,6 +121,7 @@ def collect_facts(
         drifted=tuple(image_problems(with_common_image_ids(reach, state))),
         news=(
             *all_notices(state),
+            *unfinished_update_problems(state),
             *check_vulnerabilities(reach, state),
             *check_image_age(reach, state),
         ),
@@ -207,7 +209,7 @@ def _check_package_updates(
         except PghaError as error:
             yield update_check_failed(node.host, error.message)
         else:
-            yield check_updates(node.host, answer.status, answer.stdout)
+            yield check_updates(node.host, answer.status, answer.stdout, update_remedy(state))
 
 
 def _check_repository(

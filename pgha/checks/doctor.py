@@ -13,6 +13,7 @@ from pgha.checks.drift import KEY_FILES, NodeFileDigests, drifted_files
 from pgha.checks.facts import Facts, HostFacts, NodeFacts
 from pgha.checks.findings import Checkup, fine, warning, wrong
 from pgha.checks.managers import CODE as MANAGERS
+from pgha.checks.updates import missing_fix_remedy
 from pgha.checks.vitals import Disk, Vitals
 from pgha.commands.docker_output import EngineInfo
 from pgha.commands.pgpool import is_pgha_build
@@ -21,8 +22,11 @@ from pgha.messages.errors import PghaError
 from pgha.messages.problem import Level, Problem
 from pgha.protocol.container_limits import insufficient_limits
 from pgha.protocol.disk_space import FILLING_SHARE
+from pgha.settings.variables import Settings
 from pgha.status.disks import DISK_WARNING_BYTES, DISK_WARNING_SHARE, inode_advice
 from pgha.status.problems import short_image_id
+from pgha.status.state import ClusterState
+from pgha.status.updates import UPDATE_REMEDY, running_programs
 
 # pgha's safety does not depend on clocks (docs/safety.md). Clock skew matters only for comparing
 # logs, histories and certificate dates across hosts.
@@ -70,6 +74,20 @@ def run_checks(facts: Facts) -> Checkup:
             *_check_cluster_verdict(facts),
         ),
     )
+
+
+def with_missing_fix_advice(facts: Facts, state: ClusterState, settings: Settings) -> Facts:
+    """Replace the advice to update a vulnerable image, if the mirror has no update for it."""
+    if not facts.updates or any(each.level is not Level.FINE for each in facts.updates):
+        return facts
+    programs = [each for listed in running_programs(state).values() for each in listed]
+    remedy = missing_fix_remedy(programs, settings)
+
+    def advised(each: Problem) -> Problem:
+        is_loop = each.code.endswith("-vulnerable") and Remedy(each.remedy).is_one_of(UPDATE_REMEDY)
+        return replace(each, remedy=remedy) if is_loop else each
+
+    return replace(facts, news=tuple(map(advised, facts.news)))
 
 
 def _could_not_check(

@@ -22,6 +22,7 @@ from pgha.status.updates import (
     image_age_problems,
     packages_dates,
     running_programs,
+    update_remedy,
     vulnerability_problems,
 )
 from pgha.waiting import at_once
@@ -49,7 +50,7 @@ def check_image_age(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:
     for name, image in at_once(jobs, timeout_s=ENGINE_S).items():
         if isinstance(image, ImageInfo) and image.created:
             dates[name] = datetime.fromisoformat(image.created).timestamp()
-    return tuple(image_age_problems(dates, time.time()))
+    return tuple(image_age_problems(dates, time.time(), update_remedy(state)))
 
 
 def check_vulnerabilities(reach: Reach, state: ClusterState) -> tuple[Problem, ...]:
@@ -64,4 +65,4 @@ def check_vulnerabilities(reach: Reach, state: ClusterState) -> tuple[Problem, .
         # A node that has just stopped responding is a problem of its own.
         if not isinstance(answer, PghaError):
             programs[name] = exposed_programs(older[name], parse_programs(answer.stdout))
-    return tuple(vulnerability_problems(dict(sorted(programs.items()))))
+    return tuple(vulnerability_problems(dict(sorted(programs.items())), update_remedy(state)))

@@ -6,14 +6,18 @@ No I/O.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 from pgha.checks.findings import fine, warning
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.limits import MIRROR_S
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
+from pgha.protocol.versions import Program
 from pgha.provision.templating import read_template
-from pgha.status.advisories import REVIEWED
+from pgha.settings.variables import Settings
+from pgha.status.advisories import REVIEWED, describe_vulnerable, unfixed
 from pgha.status.updates import UPDATE_REMEDY
 
 # Always report updates of these packages: Debian ships some of their security fixes only in point
@@ -22,6 +26,8 @@ _SERVERS = re.compile(r"postgresql-\d+|pgbouncer|pgpool2|pgvector|openssh")
 # The exit codes of templates/updates.sh and timeout(1). apt's own messages are not shown, because
 # they could contain a private URL.
 _FAILURES = {69: "a package mirror is unreachable", 124: f"timed out after {MIRROR_S:.0f} s"}
+_FROM_PGDG = ("PostgreSQL", "pgvector")
+NO_FIX = "The image lacks a security fix, because no fixed version was available."
 
 
 def update_check_command(image: str) -> Command:
@@ -30,16 +36,39 @@ def update_check_command(image: str) -> Command:
     return docker.run_helper(image, words, labels={}, network="bridge")
 
 
-def check_updates(host: str, status: int, output: str) -> Problem:
+def missing_fix_remedy(programs: Sequence[Program], settings: Settings) -> Remedy:
+    """Return what to do about vulnerable programs for which the mirror has no update."""
+    wait = Remedy("wait until the mirror has a fixed version").then(UPDATE_REMEDY)
+    if settings.pgdg or not any(unfixed(p) for p in programs if p.name in _FROM_PGDG):
+        return wait
+    return Remedy(Remedy("set PGDG=on").then(inv("build")).then(inv("apply")), "; or ", wait)
+
+
+def missing_fix_note(programs: Sequence[Program], settings: Settings) -> str:
+    """Return the warning about vulnerable programs for which the mirror has no update."""
+    remedy = missing_fix_remedy(programs, settings)
+    return f"{NO_FIX} {describe_vulnerable(programs)} To get the fix, {remedy}."
+
+
+def pending_updates(output: str) -> dict[str, tuple[str, str]]:
+    """Return the installed and the newest version of each source package that has an update."""
+    rows = (line.split() for line in reversed(output.splitlines()) if line.startswith("update "))
+    return {name: (old, new) for _, name, old, new, _ in rows}
+
+
+def failure_reason(status: int) -> str:
+    """Return why `update_check_command` has exited with this status."""
+    return _FAILURES.get(status, f"the check exited with code {status}")
+
+
+def check_updates(host: str, status: int, output: str, remedy: Remedy = UPDATE_REMEDY) -> Problem:
     """Turn the result of `update_check_command` into a finding.
 
     For example, the line "update openssl 3.5.1-1 3.5.1-1+deb13u1 trixie-security/main" becomes a
     warning that names openssl.
     """
     if status:
-        return update_check_failed(
-            host, _FAILURES.get(status, f"the check exited with code {status}")
-        )
+        return update_check_failed(host, failure_reason(status))
     rows = [line.split() for line in output.splitlines() if line.strip()]
     # apt lists a package's newest version first.
     updates = [row[1:] for row in reversed(rows) if row[0] == "update"]
@@ -58,7 +87,7 @@ def check_updates(host: str, status: int, output: str) -> Problem:
         if names
     ]
     if sentences:
-        return warning("updates", None, " ".join(sentences), UPDATE_REMEDY)
+        return warning("updates", None, " ".join(sentences), remedy)
     if not is_marked:
         message = "The image's apt sources have no security repository, so fixes may be late."
         return warning("updates", None, message, "See docs/reference/images.md.")
@@ -70,6 +99,8 @@ def check_updates(host: str, status: int, output: str) -> Problem:
         f"{compiled}. For vulnerabilities that have no update there, pgha checks only its own "
         f"table of {REVIEWED}."
     )
+    for _, name, _, listed, _ in (row for row in rows if row[0] == "unserved"):
+        message += f" The mirror lists {name} {listed}, but does not serve its source."
     return fine("updates", None, message)
 
 

@@ -331,9 +331,11 @@ class ChangeRunner:
             return
         if plan.stages:
             error.details = (*log_tail, *error.details)
+            is_image = back.was.image != back.was.newest and not back.renewal.files
+            error.rolled_back_image = is_image and not isinstance(error, Unreachable)
             error.message = (
-                f"{name} did not come back up with the new settings and was rolled back: "
-                f"{error.message}"
+                f"{name} did not come back up with the new {'image' if is_image else 'settings'} "
+                f"and was rolled back: {error.message}"
             )
 
     def locked(
@@ -371,8 +373,11 @@ class ChangeRunner:
                 self.after_success(command)
 
     @contextlib.contextmanager
-    def locked_for_all(self, reason: str) -> Iterator[None]:
+    def locked_for_all(self, reason: str, *, dry_run: bool = False) -> Iterator[None]:
         """Hold the lock for a caller's `with` block; commands inside the block share it."""
+        if dry_run:
+            yield
+            return
         with self.locked(reason):
             hosts = self._hosts_of_lock or self._access.reach.hosts()
             with register_held_lock(self._access.topology, HeldLock(self._owner, hosts)):

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from pgha.operations.drill.result import Drill
     from pgha.operations.execute import Listener, Outcome
     from pgha.operations.restore.staging import Origin
+    from pgha.operations.update.result import Update
     from pgha.protocol.undo import Changes
     from pgha.settings.topology import Topology
     from pgha.status.certificates import Certificates
@@ -660,10 +661,11 @@ class Cluster:
 
         return install_units(self._context, remove=remove, dry_run=dry_run)
 
-    def build(self, *, fresh: bool = False, dry_run: bool = False) -> Outcome:
+    def build(self, *, fresh: bool = False, retry: bool = False, dry_run: bool = False) -> Outcome:
         """Build the Docker image, and put it on every host that lacks the current one.
 
         fresh: rebuild the image from the newest packages, even if it exists.
+        retry: forget which images were rejected.
         dry_run: return the plan without changing anything.
 
         Raises Refused if a precondition does not hold, Locked if another command is changing the
@@ -671,7 +673,7 @@ class Cluster:
         """
         from pgha.cluster.procedures.provision.hosts import build_and_advise
 
-        return build_and_advise(self._context, fresh=fresh, dry_run=dry_run)
+        return build_and_advise(self._context, fresh=fresh, retry=retry, dry_run=dry_run)
 
     def init(
         self,
@@ -1193,6 +1195,56 @@ class Cluster:
         from pgha.cluster.procedures.maintenance.reboot import reboot
 
         return reboot(self._context, dry_run=dry_run, confirm=confirm)
+
+    def update(
+        self,
+        check: str | None = None,
+        *,
+        duration: str | timedelta = "2m",
+        hosts: bool = False,
+        retry: bool = False,
+        dry_run: bool = False,
+        confirm: Confirm | None = None,
+    ) -> Update:
+        """Install the image's pending updates, test them, and go back if anything fails.
+
+        check: a shell command that succeeds while the application works.
+        duration: how long the clients are watched before the old primary is updated too.
+        hosts: also update the hosts' own packages, and reboot the hosts that need it.
+        retry: try an image again that was rejected.
+        dry_run: return the plan without changing anything.
+        confirm: called with a plan that has downtime, or updates hosts. It must return True; None
+            declines.
+
+        Raises UpdateReverted if it has gone back, Refused if the cluster is not ready or the check
+        fails beforehand, Locked if another command is changing the cluster, Usage for an invalid
+        duration, and Failed if anything else fails.
+        """
+        from pgha.cluster.procedures.update.update import update
+
+        return update(
+            self._context,
+            check,
+            duration,
+            hosts=hosts,
+            retry=retry,
+            dry_run=dry_run,
+            confirm=confirm,
+        )
+
+    def revert_update(self, *, dry_run: bool = False, confirm: Confirm | None = None) -> Update:
+        """Return to the image from before the last `update` or `apply`, and reject the present one.
+
+        dry_run: return the plan without changing anything.
+        confirm: called with a plan that has downtime, or restores a vulnerability. It must return
+            True; None declines.
+
+        Raises Refused if that is unsafe or the image is gone, Locked if another command is changing
+        the cluster, and Failed if a step fails.
+        """
+        from pgha.cluster.procedures.update.back import update_back
+
+        return update_back(self._context, dry_run=dry_run, confirm=confirm)
 
     def cancel_reboot(self, *, dry_run: bool = False) -> Outcome:
         """Cancel the reboots that an interrupted `reboot` left pending.

@@ -75,8 +75,12 @@ class Context:
 
     def without_listener(self) -> Context:
         """Return a context with the same connections whose steps are not shown."""
+        return self.with_listener(None)
+
+    def with_listener(self, listener: Listener | None) -> Context:
+        """Return a context with the same connections and lock, and another listener."""
         other = copy.copy(self)
-        other._listener, other.changing = None, ChangeRunner(self.access, None, self.by)
+        other._listener, other.changing = listener, ChangeRunner(self.access, listener, self.by)
         other.changing.share_lock_of(self.changing)
         return other
 

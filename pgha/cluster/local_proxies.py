@@ -13,10 +13,7 @@ from pgha.cluster.changing import Confirm
 from pgha.cluster.context import Context
 from pgha.cluster.neighbours import require_no_conflicts
 from pgha.cluster.proxy_survey import survey_proxies
-from pgha.commands import docker
-from pgha.hosts.engine import find_image
-from pgha.hosts.relay import relay
-from pgha.images.on_host import require_image, transfer_timeouts
+from pgha.images.on_host import copy_image
 from pgha.limits import DOCKER_S, IMAGE_S, PROXIES_CONNECT_S, SETTLES_PAUSE_S
 from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import Failed, PghaError, Refused, declined
@@ -191,7 +188,7 @@ class ProxyUpdate:
             listener.finished(done)
 
     def _deliver_image(self, name: str) -> None:
-        access, image = self._access, self._access.provision.image
+        access = self._access
         if self._source is None:
             raise Failed("No database host can provide the image.", next=inv("status"))
         engines = (h.engine for h in self._found.hosts if h.name in (name, self._source.name))
@@ -204,17 +201,4 @@ class ProxyUpdate:
                 ),
             )
         source, target = access.host(self._source.name), access.host(name)
-        has = find_image(target, image)
-        if has and has.content == require_image(source, image).content:
-            return
-        results = list[float | PghaError]()
-        relay(
-            (source, docker.save(image)),
-            {target: docker.load()},
-            transfer_timeouts(access.settings),
-            self._context.listener.moved,
-            lambda _, result: results.append(result),
-        )
-        for error in (each for each in results if isinstance(each, PghaError)):
-            raise error
-        target.run(access.provision.run_helper(("sync", "-f", "/")), timeout_s=IMAGE_S)
+        copy_image(source, target, access.provision, self._context.listener.moved)

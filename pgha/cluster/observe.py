@@ -101,9 +101,15 @@ def observe(
             shell=reach.shell(n.name),
             rights=known if isinstance(known := answers["rights", n.host], Rights) else Rights.ROOT,
             logging_in=is_delayed_by_login(n),
+            pooler_differs=_has_other_pooler_image(n, answers["places", n.host]),
         )
         for n in wanted
     )
+
+
+def _has_other_pooler_image(node: Node, inspected: object) -> bool:
+    found = inspected if isinstance(inspected, Mapping) else {}
+    return len({found[n].image_id for n in (node.container, node.pooler) if n in found}) > 1
 
 
 def _make_inspect_job(reach: Reach, wanted: Sequence[Node], host: str) -> Callable[[], object]:
@@ -117,16 +123,17 @@ def _make_inspect_job(reach: Reach, wanted: Sequence[Node], host: str) -> Callab
     for n in here:
         reach.container(n.name).use_pending_inspect(inspected)
 
-    def ask() -> None:
+    def ask() -> Mapping[str, ContainerInfo]:
         found: Mapping[str, ContainerInfo] = {}
         try:
-            names = (n.container for n in here)
+            names = (name for n in here for name in (n.container, n.pooler) if name)
             near = reach.host(here[0].name)
             limit_s = max(CONNECT_S, near.connect_timeout_s)
             answer = near.run(docker.inspect(*names), timeout_s=limit_s, check=False)
             found = parse_inspect(answer.stdout)
         finally:
             inspected.set_result(found)
+        return found
 
     return ask
 

@@ -375,6 +375,16 @@ def ps(labels: Mapping[str, str]) -> Command:
     return _docker_command("container", "ls", "--all", "--no-trunc", *filters, "--format", line)
 
 
+def exits(since_s: float) -> Command:
+    """List the name and exit code of each container that has exited in the last seconds.
+
+    The engine remembers only its last 256 events of any kind. Each line begins with a time.
+    """
+    line = "{{.TimeNano}} {{.Actor.Attributes.name}} {{.Actor.Attributes.exitCode}}"
+    period = ("--since", f"{since_s:.0f}s", "--until", "0s")
+    return _docker_command("events", *period, "--filter", "event=die", "--format", line)
+
+
 def containers_of(image: str) -> Command:
     """List the IDs of an image's containers, in any state."""
     return _docker_command("container", "ls", "--all", "--quiet", "--filter", f"ancestor={image}")
@@ -391,6 +401,11 @@ def image_inspect(*names: str) -> Command:
 def image_ids(label: str) -> Command:
     """List the IDs of the images that have this label, tagged or not, one per line."""
     return _docker_command("image", "ls", "--quiet", "--no-trunc", "--filter", f"label={label}")
+
+
+def image_tags(repository: str) -> Command:
+    """List the full names of a repository's images, one per line."""
+    return _docker_command("image", "ls", "--format", "{{.Repository}}:{{.Tag}}", repository)
 
 
 def image_remove(*ids: str) -> Command:

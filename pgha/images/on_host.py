@@ -12,7 +12,7 @@ from pgha.commands.docker_output import ImageInfo
 from pgha.hosts.engine import find_image, require_engine
 from pgha.hosts.host import Host
 from pgha.hosts.local import LocalHost
-from pgha.hosts.relay import OnProgress, StallTimeouts, ignore_progress
+from pgha.hosts.relay import OnProgress, StallTimeouts, ignore_progress, relay
 from pgha.hosts.root import RootAccess
 from pgha.images.base import (
     Report,
@@ -38,7 +38,8 @@ from pgha.images.inputs import (
 )
 from pgha.limits import IMAGE_S, STALLED_S
 from pgha.messages.advice import Remedy, inv
-from pgha.messages.errors import Failed, Unreachable
+from pgha.messages.errors import Failed, PghaError, Unreachable
+from pgha.provision.container import Provision
 from pgha.settings.load import Settings
 from pgha.waiting import IdleDeadline
 
@@ -166,6 +167,24 @@ def require_image(host: Host, name: str) -> ImageInfo:
     if image is None:
         raise Failed(f"{host.name} has no image {name}, although Docker reported success.")
     return image
+
+
+def copy_image(source: Host, target: Host, provision: Provision, moved: OnProgress) -> None:
+    """Copy the cluster's image to `target`, unless that has the same. Raises Failed."""
+    has = find_image(target, provision.image)
+    if has and has.content == require_image(source, provision.image).content:
+        return
+    results = list[float | PghaError]()
+    relay(
+        (source, docker.save(provision.image)),
+        {target: docker.load()},
+        transfer_timeouts(provision.settings),
+        moved,
+        lambda _, result: results.append(result),
+    )
+    for error in (each for each in results if isinstance(each, PghaError)):
+        raise error
+    target.run(provision.run_helper(("sync", "-f", "/")), timeout_s=IMAGE_S)
 
 
 def _pull_published(

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from pgha.checks.updates import missing_fix_note
 from pgha.commands import docker
 from pgha.commands.base import Command
 from pgha.images.inputs import image_name
 from pgha.programs.sending import program
 from pgha.protocol.versions import Program
 from pgha.settings.load import Settings
-from pgha.status.advisories import describe_vulnerable, unfixed
+from pgha.status.advisories import describe_vulnerable
 
 
 def versions_command(settings: Settings) -> Command:
@@ -20,13 +21,8 @@ def versions_command(settings: Settings) -> Command:
 def image_warnings(programs: Sequence[Program], settings: Settings) -> Iterator[str]:
     """Yield the warnings about an image that has these programs."""
     names = {each.name for each in programs}
-    if vulnerable := describe_vulnerable(programs):
-        from_pgdg = any(unfixed(p) for p in programs if p.name in ("PostgreSQL", "pgvector"))
-        yield (
-            f"The image lacks a security fix, because no fixed version was available. {vulnerable} "
-            f"{'Set PGDG=on, or wait' if from_pgdg and not settings.pgdg else 'Wait'} until the "
-            "mirror has one; then run inv build --fresh."
-        )
+    if describe_vulnerable(programs):
+        yield missing_fix_note(programs, settings)
     if "pgvector" not in names:
         yield "The image has no pgvector, because its package repositories have none."
     if "pgha_commit" not in names and settings.commit_module:

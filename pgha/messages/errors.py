@@ -25,12 +25,14 @@ class PghaError(Exception):
         console then prints that command as the operator typed it.
     failed_on: the node on which a step failed; "" if none did.
     transient: the cause may pass by itself, so one more try is worthwhile.
+    rolled_back_image: that node did not start with a new image, and has its old one again.
     """
 
     exit_code = 1
     again: tuple[str, ...] | None = None
     failed_on = ""
     transient = False
+    rolled_back_image = False
 
     def __init__(
         self,

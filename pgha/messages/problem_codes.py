@@ -844,24 +844,40 @@ _BY_SECTION = {
             "`pgha apply`",
         ),
     ),
-    "guides/changes.md#update-postgresql-and-the-image": (
+    "guides/updates.md#if-it-goes-back": (
+        ProblemCode(
+            "update-reverted",
+            WARNING,
+            "The last update was rejected or undone.",
+            "`pgha update` later, or `pgha update --retry`",
+        ),
+    ),
+    "guides/updates.md#if-it-is-interrupted": (
+        ProblemCode(
+            "update-unfinished",
+            UNMONITORED,
+            "An update is running, or was interrupted.",
+            "The same `pgha update` again",
+        ),
+    ),
+    "guides/updates.md#when-to-update": (
         ProblemCode(
             "image-old",
             WARNING,
             "The image's packages are 60 days old.",
-            "`pgha build --fresh`, `pgha apply`",
+            "`pgha update`",
         ),
         ProblemCode(
             "image-vulnerable",
             WARNING,
             "A running program has a known vulnerability.",
-            "`pgha build --fresh`, `pgha apply`",
+            "`pgha update`",
         ),
         ProblemCode(
             "pooler-vulnerable",
             WARNING,
             "PgBouncer is missing a security fix.",
-            "`pgha build --fresh`, `pgha apply`",
+            "`pgha update`",
         ),
         ProblemCode(
             "commits-unprotected",

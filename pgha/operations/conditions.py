@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
+from pgha.messages.problem_codes import Process
 from pgha.protocol.report import Report, Role
 from pgha.settings.topology import Kind
 from pgha.status.state import NOT_RUNNING, ClusterState, ContainerStatus
@@ -153,6 +154,19 @@ def is_back_in_service(name: str, all_names: tuple[str, ...]) -> Condition:
         hopeless=lambda s: s.node(name).container in NOT_RUNNING,
         progress=lambda s: s.node(name).recovery_progress,
     )
+
+
+def unless_postgres_fails(condition: Condition, name: str) -> Condition:
+    """Return the condition, for which waiting ends once PostgreSQL has exited with an error."""
+
+    def has_failed(state: ClusterState) -> bool:
+        node = state.node(name)
+        if node.report is None or node.postgres is None or node.postgres.running:
+            return condition.hopeless(state)
+        errors = (each for each in node.report.errors if each.process == Process.POSTGRES)
+        return condition.hopeless(state) or any(not each.resolved for each in errors)
+
+    return replace(condition, hopeless=has_failed)
 
 
 def streams_after_replay(name: str, primary: str) -> Condition:

@@ -20,7 +20,7 @@ from pgha.provision.container import Provision
 from pgha.provision.local_proxy import GATEWAY, PROXY, PROXY_LABEL, container_name, control_command
 from pgha.status.document import ProxyStatus
 from pgha.status.state import ClusterState
-from pgha.status.updates import vulnerability_problems
+from pgha.status.updates import latest_record, update_remedy, vulnerability_problems
 
 
 class Use(Enum):
@@ -292,7 +292,8 @@ class Proxies:
                 yield Problem("proxy-outdated", host.name, message, inv("apply"), is_news=True)
             elif PROXY in host.states:
                 yield from _unreached_nodes(host.name, host.states[PROXY], state)
-        yield from self._vulnerability_problems()
+                yield from _other_versions(host, state)
+        yield from self._vulnerability_problems(state)
         network = self.provision.settings.local_proxy_network
         if network and not any(host.error or network in host.networks for host in self.found):
             message = f"No host has the network {network}, which LOCAL_PROXY_NETWORK names."
@@ -304,16 +305,17 @@ class Proxies:
                 is_news=True,
             )
 
-    def _vulnerability_problems(self) -> Iterator[Problem]:
+    def _vulnerability_problems(self, state: ClusterState) -> Iterator[Problem]:
         # A proxy keeps an image of its own, of which clients reach only these programs.
         programs = {
             f"the {kind} of {host.name}": [
-                each for each in state.programs if each.name in ("HAProxy", "OpenSSL")
+                each for each in found.programs if each.name in ("HAProxy", "OpenSSL")
             ]
             for host in self.hosts
-            for kind, state in host.states.items()
+            for kind, found in host.states.items()
         }
-        return (replace(p, is_news=True, subject=PROXY) for p in vulnerability_problems(programs))
+        problems = vulnerability_problems(programs, update_remedy(state))
+        return (replace(p, is_news=True, subject=PROXY) for p in problems)
 
 
 def _unreached_nodes(host: str, proxy: ProxyState, state: ClusterState) -> Iterator[Problem]:
@@ -328,3 +330,13 @@ def _unreached_nodes(host: str, proxy: ProxyState, state: ClusterState) -> Itera
             "check the network and the firewalls between these hosts",
             subject=peer.name,
         )
+
+
+def _other_versions(host: ProxyHost, state: ClusterState) -> Iterator[Problem]:
+    """Compare versions, since a proxy keeps its image as long as its programs are the same."""
+    versions = {n.report.proxy_version for n in state.answering if n.report}
+    if len(versions) != 1 or "" in versions or latest_record(state).phase:
+        return
+    if kinds := [kind for kind, each in host.states.items() if each.version not in versions]:
+        message = f"The {kinds[0]} on {host.name} uses another image than the nodes."
+        yield Problem("proxy-outdated", host.name, message, inv("apply"), is_news=True)

@@ -22,6 +22,7 @@ MIRROR = CONFIG / "mirror.json"
 PAUSE = CONFIG / "pause.json"
 # The drained nodes, and the hosts that `inv reboot` still has to reboot.
 DRAINS = CONFIG / "drains.json"
+UPDATE = CONFIG / "update.json"
 # This node's progress in a major upgrade. The file is kept afterwards for `inv upgrade --back`.
 UPGRADE = CONFIG / "upgrade.json"
 # The passwords that Pgpool-II had when the major upgrade began.

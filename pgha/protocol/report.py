@@ -19,6 +19,7 @@ from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.contents import Findings
 from pgha.protocol.disk_space import FULL_BYTES, FULL_INODES, Inodes
 from pgha.protocol.evidence import Edit, LastError
+from pgha.protocol.updates import UpdateRecord
 from pgha.protocol.versions import Program
 
 T = TypeVar("T")
@@ -1044,6 +1045,8 @@ class Report:
         done. Always false in a light report.
     errors: the last error of each process; empty in a light report.
     edits: the changes to the configuration files that pgha did not make; empty in a light report.
+    update: this node's copy of the record of updates; None if it has none.
+    proxy_version: the version of the proxy in the image; "" from an older image.
     """
 
     node: str
@@ -1106,6 +1109,8 @@ class Report:
     recovery_advances: bool = False
     errors: tuple[LastError, ...] = ()
     edits: tuple[Edit, ...] = ()
+    update: UpdateRecord | None = None
+    proxy_version: str = ""
 
     def for_repository(self, number: int) -> Report:
         """Return the report with that repository in `backups`, and the other in `backups_2`."""

@@ -420,6 +420,15 @@ class Crash(Operation, since=V0_6):
     """Kill all of PostgreSQL's processes, for a drill."""
 
 
+class RecordUpdate(Operation, since=V0_7):
+    """Store the record of updates, unless the node already has a newer one.
+
+    document: an `updates.UpdateRecord`, as JSON.
+    """
+
+    document: str
+
+
 class Drains(Operation, since=V0_2):
     """Store the list of drained nodes, unless the node already has a newer one.
 

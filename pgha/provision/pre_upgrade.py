@@ -21,8 +21,12 @@ def pre_upgrade_image(cluster: str, major: int) -> str:
 
     The `localhost` prefix ensures that the name never refers to a third party's registry.
     """
-    plain = "-".join(filter(None, cluster.lower().replace("_", "-").replace(".", "-").split("-")))
-    return f"localhost/pgha-earlier/{plain}:{major}"
+    return f"localhost/pgha-earlier/{as_repository_name(cluster)}:{major}"
+
+
+def as_repository_name(cluster: str) -> str:
+    """Return a cluster's name in a form that Docker accepts in the name of an image."""
+    return "-".join(filter(None, cluster.lower().replace("_", "-").replace(".", "-").split("-")))
 
 
 def pre_upgrade_variables(settings: Settings, major: int) -> dict[str, str]:

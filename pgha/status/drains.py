@@ -14,6 +14,7 @@ from pgha.messages.problem import Problem
 from pgha.protocol.report import Drain, Drains, Role
 from pgha.status.problems import quorum_shortage
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
+from pgha.status.updates import latest_record
 
 # Problem codes that are reported even for a drained node: they apply whether or not it runs.
 _CODES_REPORTED_WHEN_DRAINED = frozenset({"disk-low", "disk-hangs"})
@@ -120,10 +121,11 @@ def drain_problems(state: ClusterState) -> Iterator[Problem]:
     """Yield notices about drains and rolling reboots, which do not affect the verdict."""
     listed, out, names = latest_drain_list(state), drained_nodes(state), state.topology.names
     left = [name for name, _ in listed.reboots if name in names]
+    resume = inv("update", hosts=True) if latest_record(state).updates_hosts else inv("reboot")
     for drain in (each for each in listed.nodes if each.node in names):
         name = drain.node
         if name in out:
-            remedy = inv("reboot") if name in left else end_drain_command(name)
+            remedy = resume if name in left else end_drain_command(name)
             yield Problem("drained", name, describe_drain(drain), remedy)
         else:
             message = (
@@ -135,7 +137,7 @@ def drain_problems(state: ClusterState) -> Iterator[Problem]:
     if left:
         message = f"The rolling reboot has not finished. Remaining nodes: {' and '.join(left)}."
         yield Problem(
-            "rebooting", None, message, Remedy(inv("reboot"), ", or ", inv("reboot", cancel=True))
+            "rebooting", None, message, Remedy(resume, ", or ", inv("reboot", cancel=True))
         )
     else:
         yield from _outdated_list_problems(state)

@@ -27,7 +27,11 @@ from pgha.status.outcomes import outcome_warnings
 from pgha.status.poolers import pooler_down_problems
 from pgha.status.problems import low_disk_problems
 from pgha.status.state import ClusterState
-from pgha.status.updates import commit_module_problems, pooler_version_problems
+from pgha.status.updates import (
+    commit_module_problems,
+    pooler_version_problems,
+    reverted_update_problems,
+)
 from pgha.status.wal_notices import wal_and_copy_problems
 
 
@@ -55,6 +59,7 @@ def all_notices(state: ClusterState) -> Iterator[Problem]:
     yield from skip_drained_node_problems(state, pooler_down_problems(state))
     yield from pooler_version_problems(state)
     yield from commit_module_problems(state)
+    yield from reverted_update_problems(state)
 
 
 def unapplied_settings_problems(state: ClusterState, fingerprint: str) -> Iterator[Problem]:

@@ -38,6 +38,7 @@ from pgha.status.state import (
     ContainerStatus,
     NodeState,
 )
+from pgha.status.updates import latest_record
 from pgha.status.wal_holes import wal_hole_problems
 
 # Report a follower as lagging if it needs longer than this to receive or replay its WAL.
@@ -455,6 +456,8 @@ def image_problems(state: ClusterState) -> Iterator[Problem]:
     An image is outdated if `init` and `start` would now use another, and unusual if most other
     nodes run another.
     """
+    if latest_record(state).phase:
+        return  # The images differ on purpose, and `update-unfinished` says so.
     current = [n for n in state.nodes if n.image_id and not n.outdated]
     counted = Counter(n.image_id for n in current)
     usual = max(counted, key=counted.__getitem__, default="")
@@ -467,6 +470,9 @@ def image_problems(state: ClusterState) -> Iterator[Problem]:
             has, others = short_image_id(node.image_id), short_image_id(usual)
             message = f"{name}'s container uses image {has}, but the other nodes use {others}."
             yield Problem("image", name, message, inv("build"))
+        elif node.pooler_differs:
+            message = f"{name}'s pooler uses another image than its node."
+            yield Problem("image", name, message, inv("apply"))
 
 
 def short_image_id(image_id: str) -> str:

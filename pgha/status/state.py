@@ -104,6 +104,7 @@ class NodeState:
     logging_in: the host's SSH server has responded, but the login took too long for this
         observation.
     exit: Docker's words on how and when a stopped container ended. Ignored in comparisons.
+    pooler_differs: the node's PgBouncer container has another image than its main container.
     """
 
     name: str
@@ -125,6 +126,7 @@ class NodeState:
     rights: Rights = Rights.ROOT
     logging_in: bool = False
     exit: str = field(default="", compare=False)
+    pooler_differs: bool = False
 
     @property
     def running(self) -> bool:

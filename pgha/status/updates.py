@@ -5,17 +5,65 @@ Pure.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
-from pgha.messages.advice import inv
+from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
+from pgha.protocol import old_images, verbs
 from pgha.protocol.report import PoolerProgram, Report
+from pgha.protocol.updates import TRIAL, UpdateRecord
 from pgha.protocol.versions import Program
 from pgha.status.advisories import Advisory, describe_vulnerable, unfixed
 from pgha.status.state import ClusterState
 
-UPDATE_REMEDY = inv("build", fresh=True).then(inv("apply"))
+UPDATE_REMEDY = inv("update")
+# `update` does not move the nodes to another release of pgha.
+REBUILD_REMEDY = inv("build", fresh=True).then(inv("apply"))
 MAX_IMAGE_AGE_DAYS = 60
+
+
+def update_remedy(state: ClusterState) -> Remedy:
+    """Return the command that gives these nodes the newest packages."""
+    is_able = all(old_images.knows(n.report, verbs.RecordUpdate) for n in state.answering)
+    return UPDATE_REMEDY if is_able else REBUILD_REMEDY
+
+
+def latest_record(state: ClusterState) -> UpdateRecord:
+    """Return the newest record of updates that any node has."""
+    found = (n.report.update for n in state.nodes if n.report and n.report.update)
+    return max(found, key=lambda each: each.serial, default=UpdateRecord())
+
+
+def finish_remedy(record: UpdateRecord) -> Remedy:
+    """Return the command that finishes an interrupted update."""
+    needs_check = record.phase == TRIAL and record.baseline is not None
+    return inv("update", check="COMMAND") if needs_check else UPDATE_REMEDY
+
+
+def unfinished_update_problems(state: ClusterState) -> Iterator[Problem]:
+    """Yield a problem for an unfinished update. The nodes cannot tell whether it still runs."""
+    if (record := latest_record(state)).phase:
+        message = "An update is running, or was interrupted."
+        yield Problem("update-unfinished", None, message, finish_remedy(record))
+
+
+def reverted_update_problems(state: ClusterState) -> Iterator[Problem]:
+    record = latest_record(state)
+    if record.went_back and record.phase != TRIAL:
+        message = f"The last update was rejected or undone. {record.went_back}"
+        yield Problem("update-reverted", None, message, retry_remedy())
+
+
+def retry_remedy(check: str | None = None) -> Remedy:
+    """Return the ways to update after a rejection, with the check that the operator has used."""
+    quoted = check and shlex.quote(check)
+    return Remedy(
+        "wait for newer packages and run ",
+        inv("update", check=quoted),
+        ", or remove the cause and run ",
+        inv("update", retry=True, check=quoted),
+    )
 
 
 def packages_dates(state: ClusterState) -> dict[str, float]:
@@ -24,7 +72,9 @@ def packages_dates(state: ClusterState) -> dict[str, float]:
     return {each.node: each.packages_date for each in reports if each.packages_date is not None}
 
 
-def image_age_problems(dates: Mapping[str, float], now: float) -> Iterator[Problem]:
+def image_age_problems(
+    dates: Mapping[str, float], now: float, remedy: Remedy = UPDATE_REMEDY
+) -> Iterator[Problem]:
     """Yield a problem if some nodes' packages are older than MAX_IMAGE_AGE_DAYS.
 
     Times are in seconds since 1970.
@@ -35,7 +85,7 @@ def image_age_problems(dates: Mapping[str, float], now: float) -> Iterator[Probl
             f"The image on {', '.join(names)} is {int(max(days.values()))} days old, and is "
             "probably missing security updates."
         )
-        yield Problem("image-old", None, message, UPDATE_REMEDY)
+        yield Problem("image-old", None, message, remedy)
 
 
 def exposed_programs(report: Report, programs: Sequence[Program]) -> list[Program]:
@@ -56,7 +106,9 @@ def running_programs(state: ClusterState) -> dict[str, list[Program]]:
     return {r.node: exposed_programs(r, r.programs) for r in reports if r.programs is not None}
 
 
-def vulnerability_problems(programs: Mapping[str, Sequence[Program]]) -> Iterator[Problem]:
+def vulnerability_problems(
+    programs: Mapping[str, Sequence[Program]], remedy: Remedy = UPDATE_REMEDY
+) -> Iterator[Problem]:
     """Yield a problem if a program has a known vulnerability.
 
     programs: by the place where they run, such as a node.
@@ -64,7 +116,7 @@ def vulnerability_problems(programs: Mapping[str, Sequence[Program]]) -> Iterato
     if places := [place for place, each in programs.items() if describe_vulnerable(each)]:
         found = describe_vulnerable(each for place in places for each in programs[place])
         message = f"The image on {', '.join(places)} lacks security fixes. {found}"
-        yield Problem("image-vulnerable", None, message, UPDATE_REMEDY)
+        yield Problem("image-vulnerable", None, message, remedy)
 
 
 def _unfixed_in_pooler(program: PoolerProgram | None) -> list[Advisory]:
@@ -87,7 +139,7 @@ def pooler_version_problems(state: ClusterState) -> Iterator[Problem]:
         )
         if any(each and not each.patched for each in map(programs.get, names)):
             message += " If the build cannot patch PgBouncer, turn it off with POOLER_PORT=0."
-        yield Problem("pooler-vulnerable", None, message, UPDATE_REMEDY)
+        yield Problem("pooler-vulnerable", None, message, update_remedy(state))
     if names := [n for n, each in programs.items() if each and not each.patched]:
         message = (
             f"PgBouncer on {', '.join(names)} is missing pgha's fixes for two problems. Clients "
@@ -106,4 +158,4 @@ def commit_module_problems(state: ClusterState) -> Iterator[Problem]:
             f"PostgreSQL on {', '.join(names)} runs without pgha's commit module. A failover can "
             "lose a commit that a client's timeout has cancelled, although its retry succeeded."
         )
-        yield Problem("commits-unprotected", None, message, UPDATE_REMEDY)
+        yield Problem("commits-unprotected", None, message, REBUILD_REMEDY)

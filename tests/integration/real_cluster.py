@@ -15,8 +15,10 @@ from pathlib import Path
 from typing import Any, Self
 
 from pgha.cluster.cluster import Cluster
+from pgha.images.kept import KEPT_LABEL
 from pgha.messages.errors import Failed, Unreachable
 from pgha.protocol import paths
+from pgha.provision.pre_upgrade import as_repository_name
 from pgha.settings.load import VARIABLES, Settings, load
 from pgha.settings.topology import topology
 from pgha.waiting import Deadline, wait_until
@@ -389,8 +391,12 @@ class RealCluster:
         names = engine("ps", "-aq", "--filter", f"label=io.pgha.cluster={self.name}").split()
         holders = (f"label=io.pgha.helper={self.name}", "--filter", "label=io.pgha.rollback.major")
         names += engine("ps", "-aq", "--filter", *holders).split()
+        names += engine("ps", "-aq", "--filter", f"label={KEPT_LABEL}={self.name}").split()
         if names:
             engine("rm", "-f", *names)
+        kept = f"localhost/pgha-kept/{as_repository_name(self.name)}"
+        if tags := engine("image", "ls", "--format={{.Repository}}:{{.Tag}}", kept).split():
+            engine("image", "rm", "--no-prune", *tags, check=False)
         if self.settings.local_proxy:
             engine("volume", "rm", "-f", f"{self.name}-proxy", f"{self.name}-gateway")
             engine("network", "rm", f"{self.name}-apps", check=False)

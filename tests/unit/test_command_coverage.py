@@ -20,6 +20,7 @@ init {PIPE_IN} user.create {PIPE_IN} user.passwords {PIPE_IN}"""
 SAME_PATH = """
 backup --full --incremental --repo
 backups --key --life --repo
+build --retry
 cancel --node
 changes --since --until --table --limit --action --each --repo
 config --changed
@@ -54,6 +55,7 @@ status --watch --strict
 top --node
 tunnel --port --node
 undo --xid --triggers --force --since --until --table --action --column --repo
+update --check --for --retry
 upgrade --trust-owners
 user.create --password --password-file --reads --writes
 user.password --password --password-file
@@ -73,6 +75,7 @@ SAME_AS = {
 EXEMPT_IN_CI = {
     "reboot": "Three boots would lengthen the slowest worker.",
     "reboot --cancel": "It needs an interrupted reboot on lab hosts.",
+    "update --hosts": "It needs lab hosts, and reboots one of them.",
     "recover-repo": "It needs MinIO, which Debian does not package. test_erased_bucket.py runs it.",
     "build --fresh": "It downloads and compiles for minutes. test_updates.py runs it.",
     "restore --delete-old-data": "It needs a disk that is nearly full. test_in_place.py runs it.",

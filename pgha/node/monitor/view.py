@@ -22,6 +22,7 @@ from pgha.status.updates import (
     image_age_problems,
     packages_dates,
     running_programs,
+    update_remedy,
     vulnerability_problems,
 )
 
@@ -124,8 +125,8 @@ def assess_reports(
         topology, tuple(_node_state(topology, n, reports, me) for n in topology.nodes)
     )
     seen = with_proxy_faults(status_of(state), tuple(proxies(state)))
-    aged = image_age_problems(packages_dates(state), now)
-    vulnerable = vulnerability_problems(running_programs(state))
+    aged = image_age_problems(packages_dates(state), now, update_remedy(state))
+    vulnerable = vulnerability_problems(running_programs(state), update_remedy(state))
     problems = (*seen.problems, *expiring_certificate_problems(state, now), *vulnerable, *aged)
     reworded = (
         replace(

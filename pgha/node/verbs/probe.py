@@ -58,6 +58,7 @@ from pgha.node.supervision import records, threads
 from pgha.protocol import paths
 from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.disk_space import FILLING_SHARE, GIB
+from pgha.protocol.proxy import VERSION_FILE as PROXY_VERSION_FILE
 from pgha.protocol.report import (
     NOT_ACCEPTING_ERROR,
     TIMED_OUT_ERROR,
@@ -82,6 +83,7 @@ from pgha.protocol.report import (
     parse_json,
     read_json,
 )
+from pgha.protocol.updates import UpdateRecord
 from pgha.protocol.versions import VERSIONS_FILE, parse_programs
 from pgha.time_scale import scaled
 
@@ -257,6 +259,7 @@ def _report_from_files(node: Node, found: Mapping[str, Any], *, offline: bool) -
         mirror=follow_server.read_mirror_state(node),
         pause=pause.current(),
         drains=drains.read(),
+        update=read_json(paths.UPDATE, UpdateRecord),
         # For a stopped node, this is the helper container's image, whose version says nothing.
         major=upgrade_mark.major_of(paths.DATA) or (0 if offline else data.newest_major()),
         pooler_program=program.read_record() if node.pooler_port else None,
@@ -316,6 +319,7 @@ def _with_findings(report: Report, node: Node, *, offline: bool) -> Report:
         rejected_logins=rejected_logins.recurring(node, roles),
         health=records.health(report.agent, node.pooler_port) if report.agent else None,
         pooler=pooler.is_running(node) if node.pooler_port and not offline else None,
+        proxy_version=_image_file(PROXY_VERSION_FILE),
         programs=None if offline else parse_programs(_image_file(VERSIONS_FILE)),
     )
 

@@ -20,6 +20,7 @@ from pgha.operations.conditions import (
     always_true,
     is_back_in_service,
     streams_after_replay,
+    unless_postgres_fails,
 )
 from pgha.operations.failover.switchover import failover, switchover_rank
 from pgha.operations.plan import Plan, Run, Step, stages
@@ -29,7 +30,7 @@ from pgha.operations.steps import checkpoint
 from pgha.provision.actual import ActualNode, previous_container_name
 from pgha.provision.container import Provision
 from pgha.provision.files import File, prepare_call
-from pgha.settings.topology import Kind, Node
+from pgha.settings.topology import Kind, Node, Topology
 from pgha.status.state import ClusterState
 
 Operation = Callable[[ClusterState], Plan]
@@ -42,11 +43,13 @@ class NodeUpdate:
     files: the files to write.
     anew: whether the container is replaced.
     agent: whether the agent must restart, which clients do not notice.
+    may_stall: the operator has accepted that commits wait for the node meanwhile.
     """
 
     files: tuple[File, ...] = ()
     anew: bool = False
     agent: bool = False
+    may_stall: bool = False
 
     def undone(self, was: ActualNode) -> NodeUpdate:
         """Return the update that restores a node's previous files.
@@ -154,9 +157,16 @@ def _node_restart_phase(
     back = Rollback(now, node, renewal, primary) if renewal.files or renewal.anew else None
     return Phase(
         lambda _: plan_node_restart(provision, now, node, renewal, primary),
+        # A primary whose agent is not held steps down once it has lost its only follower.
+        hold=renewal.may_stall,
         primary=primary,
         back=back,
     )
+
+
+def needs_every_node(topology: Topology) -> bool:
+    """Tell whether commits wait while any follower restarts."""
+    return len(topology.nodes) == 2 and bool(topology.acknowledgements)
 
 
 def plan_node_restart(
@@ -169,7 +179,7 @@ def plan_node_restart(
 
     Raises Refused if commits need every node.
     """
-    if len(provision.topology.nodes) == 2 and provision.topology.acknowledgements:
+    if needs_every_node(provision.topology) and not renewal.may_stall:
         raise Refused(
             f"With two nodes and SYNCHRONOUS_MODE=on, writes would wait while {node.name} "
             "restarts. Stop the cluster for this change, or add a witness first.",
@@ -184,10 +194,16 @@ def plan_node_restart(
     if recreate:
         made = (*made, *provision.container(node))
     what = "with its new settings" if renewal.files or recreate else "without changes"
+    is_back = is_back_in_service(node.name, provision.topology.names)
+    # With the same image, the agent may yet repair what keeps PostgreSQL from starting.
+    if now.runs and now.image != now.newest:
+        is_back = unless_postgres_fails(is_back, node.name)
     back = Step(
         f"Restart {node.name} {what}",
         node.name,
-        has_quorum_without(provision.topology.names, node.name, primary),
+        is_current_primary(primary)
+        if renewal.may_stall
+        else has_quorum_without(provision.topology.names, node.name, primary),
         Run(
             (
                 *((docker.stop(container, timeout_s=int(HALT_S)),) if now.made else ()),
@@ -198,7 +214,7 @@ def plan_node_restart(
             again_s=_start_retry_s(provision),
             restarts=True,
         ),
-        is_back_in_service(node.name, provision.topology.names),
+        is_back,
         timeout_s=SINGLE_NODE_RESTART_S if provision.topology.has_one_node else REJOIN_S,
     )
     kept = now.before or (recreate and bool(now.made))

@@ -146,6 +146,11 @@ def _find_origin(address: str, port: int, routes: Routes) -> tuple[str, str]:
     return f"{name} on {host}", hop.backend
 
 
+def container_origin(name: str, host: str) -> str:
+    """Return the origin that the clients in a container have."""
+    return f"{_TASK_SUFFIX.sub('', name)} on {host}"
+
+
 def removed_containers(origins: Iterable[str], existing: Mapping[str, Iterable[str]]) -> set[str]:
     """Return the origins that name a container which is no longer on its host.
 

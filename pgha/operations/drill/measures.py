@@ -86,8 +86,7 @@ def event_failures(
     if baseline and event.check_s is None and not stalled:
         message = (
             "Writes resumed, but the check did not pass as reliably as before. It failed in "
-            f"{Tally(event.check_runs, event.check_failures)}, and in {baseline} before the first "
-            "fault."
+            f"{Tally(event.check_runs, event.check_failures)}, and in {baseline} beforehand."
         )
         remedy = "restart the application, and see docs/guides/applications.md"
         yield DrillFailure("check-failed", name, message, remedy)

@@ -39,7 +39,14 @@ _TITLES = {
     RESTORE: "Restore and check the newest backup",
 }
 _SLOT_CODES = ("logical-slots", "physical-slots")
-_UNREADY_CODES = ("paused", "drained", "rebooting", "unapplied", "move-following")
+_UNREADY_CODES = (
+    "paused",
+    "drained",
+    "rebooting",
+    "unapplied",
+    "move-following",
+    "update-unfinished",
+)
 # The kernel itself ends the isolation, when the set's elements expire (nft(8), "SETS").
 _REMOVE_RULES = "table inet pgha_drill {}\ndelete table inet pgha_drill\n"
 _DROP_PACKETS = """table inet pgha_drill {{
@@ -115,24 +122,29 @@ def has_standby(state: ClusterState) -> bool:
     return bool(names - {state.primary.name if state.primary else ""})
 
 
-def _has_running_backup(state: ClusterState) -> bool:
+def has_running_backup(state: ClusterState) -> bool:
     nodes = (node for each in repository_views(state).values() for node in each.answering)
     return any((run := latest_backup_run(node)) and run.running for node in nodes)
+
+
+def require_healthy(status: Status) -> None:
+    """Raise Refused unless the cluster is healthy, and no other work on it is unfinished."""
+    if status.verdict is not Verdict.HEALTHY:
+        first = next(each for each in status.problems if not each.is_news)
+        message = f"The cluster is {status.verdict.value}: {first.message}"
+        raise Refused(message, next=first.remedy or inv("status"))
+    for problem in (each for each in status.problems if each.code in _UNREADY_CODES):
+        raise Refused(problem.message, next=problem.remedy)
 
 
 def require_ready(status: Status, *, for_faults: bool) -> None:
     """Raise Refused unless the cluster is healthy, and could lose its primary now."""
     state = status.state
-    if status.verdict is not Verdict.HEALTHY:
-        first = next(each for each in status.problems if not each.is_news)
-        message = f"The cluster is {status.verdict.value}: {first.message}"
-        raise Refused(message, next=first.remedy or inv("status"))
+    require_healthy(status)
     for node in (each for each in state.nodes if not old_images.knows(each.report, verbs.Drill)):
         message = old_images.describe(f"The image of {node.name}", "for a drill")
         raise OldImage(message, next=inv("build").then(inv("apply")))
-    for problem in (each for each in status.problems if each.code in _UNREADY_CODES):
-        raise Refused(problem.message, next=problem.remedy)
-    if _has_running_backup(state):
+    if has_running_backup(state):
         raise Refused("A backup or a test restore is running.", next=inv("status", watch=True))
     if for_faults and has_standby(state):
         switchover.failover(state)

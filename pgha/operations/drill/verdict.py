@@ -155,6 +155,18 @@ def _login(client: Client) -> Client:
     return client.family._replace(origin="")
 
 
+def finished_clients(before: Sample, now: Sample, primary: str) -> set[Client]:
+    """Return the busy clients that have left although nothing has touched their sessions yet."""
+    kinds, present = classify(before), _by_client(now.sessions)
+    return {
+        client
+        for client, had in _by_client(before.sessions).items()
+        if kinds[client] in (Kind.POOL, Kind.WORKER)
+        and client not in present
+        and all(each.server != "standby" and each.entry in ("", primary) for each in had)
+    }
+
+
 def without_evidence(before: Sample, reason: str) -> Verdict:
     """Return the verdict of an event after which the sessions could not be watched."""
     return Verdict(not_judged=dict.fromkeys(sorted(_by_client(before.sessions)), reason))

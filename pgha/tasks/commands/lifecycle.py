@@ -139,7 +139,10 @@ def setup(
         "build -e prod": "Build the image if it is out of date.",
         "build --fresh -e prod": "Rebuild with the newest packages; deploy the image with `apply`.",
     },
-    help={"fresh": "Rebuild the image with the latest packages."},
+    help={
+        "fresh": "Rebuild the image with the latest packages.",
+        "retry": "Forget which images were rejected.",
+    },
 )
 def build(
     c: Context,
@@ -148,14 +151,17 @@ def build(
     yes: bool = False,
     json: bool = False,
     fresh: bool = False,
+    retry: bool = False,
 ) -> Work:
     """Build the Docker image and copy it to every host.
 
     An up-to-date image is not rebuilt unless you use --fresh. With DOCKER_HUB_IMAGE=true and a
     DOCKER_HUB_IMAGE_NAME of your own, the image is pulled instead. Running nodes keep their image
-    until `apply`.
+    until `apply`. For security updates, use `update`.
     """
-    return run_operation(lambda cluster, how: cluster.build(fresh=fresh, dry_run=how.dry_run))
+    return run_operation(
+        lambda cluster, how: cluster.build(fresh=fresh, retry=retry, dry_run=how.dry_run)
+    )
 
 
 @cluster_task(

@@ -135,7 +135,7 @@ def test_node_is_rolled_back_if_the_new_image_breaks_it(cluster) -> None:
     try:
         with writing_without_loss(cluster):
             refused = cluster.inv("apply", check=1)
-        assert f"{first} did not come back up with the new settings and was rolled back" in (
+        assert f"{first} did not come back up with the new image and was rolled back" in (
             refused.stderr.replace("\n", " ")
         )
         cluster.wait_for_verdict("healthy")

@@ -6,9 +6,12 @@ import pytest
 
 from pgha.checks.updates import check_updates
 from pgha.images.inputs import image_name
+from pgha.images.review import image_warnings
+from pgha.protocol.versions import parse_programs
 from pgha.provision.templating import read_template
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX, VERSION
+from tests.integration.images.pgvector_source import mirror_has_fixed_source
 from tests.integration.real_cluster import ONE_NODE, RealCluster
 
 SUITES = ("stable", "stable-security")
@@ -60,7 +63,7 @@ def test_doctor_names_pending_security_updates_and_the_commands_that_install_the
     assert "socat 99" in security
     assert "pgbouncer 99" in others
     assert not [name for name in ("zstd", "tini") if name in found["message"]]
-    assert found["remedy"] == f"inv build --fresh -e {cluster.env}, then inv apply -e {cluster.env}"
+    assert found["remedy"] == f"inv update -e {cluster.env}"
 
 
 def test_doctor_warns_of_an_unreachable_mirror_instead_of_reporting_no_updates(cluster):
@@ -89,10 +92,30 @@ def test_an_outdated_image_is_reported_until_the_nodes_run_a_new_one(cluster):
     assert cluster.wait_for_verdict("healthy")["problems"] == []
 
 
+def test_a_fix_that_the_mirror_lacks_gets_the_same_advice_from_update_doctor_and_build(cluster):
+    build(cluster, run="sed -i 's/^OpenSSH .*/OpenSSH 1:9.0p1-1/' /etc/pgha-versions")
+    cluster.inv("init")
+    advice = f"wait until the mirror has a fixed version, then inv update -e {cluster.env}"
+    said = " ".join(cluster.inv("update").stderr.split())
+    assert "The image is up to date" in said
+    assert advice in said
+    findings = cluster.inv("doctor", "--json", check=None).json["findings"]
+    (found,) = (each for each in findings if "OpenSSH 1:9.0p1-1" in each["message"])
+    assert found["remedy"].endswith(advice)
+    (built,) = image_warnings(
+        parse_programs("OpenSSH 1:9.0p1-1\npgvector 9\npgha_commit 9"), cluster.settings
+    )
+    assert f"{advice.partition(' -e ')[0]}." in built
+
+
 def test_doctor_looks_for_a_newer_source_of_pgvector():
     if VERSION != "17":
         pytest.skip("This base has a fixed package.")
     script = "sed -i 's/^pgvector .*/pgvector 0.8.1-1/' /etc/pgha-versions\n"
     run = ("run", "--rm", "--entrypoint=sh", IMAGE, "-c", script + read_template("updates.sh"))
     found = check_updates("host", 0, docker(*run, timeout_s=600))
-    assert re.search(r"pgvector \S+ \(installed: 0.8.1-1\)", found.message)
+    if mirror_has_fixed_source():
+        assert re.search(r"pgvector \S+ \(installed: 0.8.1-1\)", found.message)
+    else:
+        assert "(installed: 0.8.1-1)" not in found.message
+        assert re.search(r"lists pgvector \S+, but does not serve", found.message) or found.remedy

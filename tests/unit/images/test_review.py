@@ -17,7 +17,7 @@ def test_pgdg_is_advised_only_if_it_is_off_and_could_help():
     old = "pgvector 0.8.0-1\npgha_commit 0.6.0"
     (warning,) = warnings(old)
     assert "pgvector 0.8.0-1" in warning
-    assert "Set PGDG=on" in warning
+    assert "set PGDG=on" in warning
     assert "PGDG" not in warnings(old, "PGDG=on")[0]
     assert "PGDG" not in warnings("OpenSSH 1:10.0p1-7")[0]
 

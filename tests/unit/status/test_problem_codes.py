@@ -56,7 +56,8 @@ def test_the_declared_severity_decides_the_verdict_whichever_rule_reports_the_co
 def test_problems_that_only_commands_find_promise_no_alert():
     found = {code for code, effect, _, _ in rows() if effect == "unmonitored"}
     of_the_env_file = {"default-passwords", "other-password", "env-file-open"}
-    assert found == {"host-lost", "proxy-outdated", "proxy-unchecked", *of_the_env_file}
+    others = {"host-lost", "proxy-outdated", "proxy-unchecked", "update-unfinished"}
+    assert found == others | of_the_env_file
 
 
 def sections(page):

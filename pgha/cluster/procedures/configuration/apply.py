@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from pgha.checks.networks import new_subnet_obstacles
 from pgha.checks.survey import survey
 from pgha.cluster.attempts import escalate_on_failure
+from pgha.cluster.image_guard import guarding_images, keep_replaced_image, require_applicable_image
 from pgha.cluster.local_proxies import ProxyUpdate, with_proxies
 from pgha.cluster.lockouts import read_lockouts
 from pgha.cluster.plan_effects import announce_effects
@@ -109,7 +110,11 @@ def _apply_env_file(context: Context, *, dry_run: bool, confirm: Confirm | None)
     if not dry_run:
         announce_effects(context.listener, replace(proxies.plan, effects=effects))
     proxies.confirm(confirm, dry_run=dry_run)
-    nodes = apply_to_nodes(context, dry_run=dry_run, confirm=confirm)
+    before = context.access.last_seen
+    with guarding_images(context, dry_run=dry_run):
+        nodes = apply_to_nodes(context, dry_run=dry_run, confirm=confirm)
+    if before and nodes.done:
+        keep_replaced_image(context, before, nodes.state)
     effects = tuple(dict.fromkeys((*effects, *nodes.plan.effects)))
     nodes = replace(nodes, plan=replace(nodes.plan, effects=effects))
     if context.settings.local_proxy and not nodes.state.answering:
@@ -278,6 +283,7 @@ class ApplyRun:
             return "Finish the interrupted restart of the primary", resumed
         reach, provision = self._access.reach, self._access.provision
         now = read_actual(reach, provision, FILES_TO_READ)
+        require_applicable_image(self._access, state, now)
         require_supported_settings(self._access, now)
         certificates = new_certificates(provision, now)
         pairs = node_diffs(provision, now, certificates)

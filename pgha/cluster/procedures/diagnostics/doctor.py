@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 from pgha.checks.collect import collect_facts
-from pgha.checks.doctor import run_checks
+from pgha.checks.doctor import run_checks, with_missing_fix_advice
 from pgha.checks.findings import Checkup, fine, warning
+from pgha.checks.host_updates import check_host_updates, host_updates_command, parse_host_updates
 from pgha.checks.production import CHECK, check_space_for_copy
 from pgha.cluster.advice import with_accepted_advice
 from pgha.cluster.attempts import with_escalation
@@ -17,13 +19,14 @@ from pgha.cluster.procedures.diagnostics.history import read_history
 from pgha.cluster.proxy_survey import with_proxy_problems
 from pgha.history.drills import PASSED, decisive_result
 from pgha.images.inputs import debian_testing_warning
-from pgha.limits import DOCTOR_S
+from pgha.limits import DOCKER_S, DOCTOR_S, MIRROR_S
 from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError
 from pgha.messages.problem import Problem
 from pgha.operations.databases.psql import Psql
 from pgha.status.document import Status
 from pgha.status.state import ClusterState
+from pgha.waiting import at_once
 
 
 def doctor(context: Context) -> Checkup:
@@ -42,7 +45,25 @@ def doctor(context: Context) -> Checkup:
     )
     exposures = tuple(password_exposure_problems(context.settings, context.source))
     production = (*facts.production, *_check_space(context, state), *_check_drill(context, state))
-    return run_checks(replace(facts, exposures=exposures, production=production))
+    facts = replace(facts, exposures=exposures, production=production)
+    facts = with_missing_fix_advice(facts, state, context.settings)
+    return run_checks(replace(facts, updates=(*facts.updates, *_check_hosts(context))))
+
+
+def _check_hosts(context: Context) -> Iterator[Problem]:
+    """Check the hosts' own packages. The other checks report a host that does not respond."""
+    access = context.access
+    if not access.topology.swarm:
+        return
+    command = host_updates_command(download=context.settings.update_check)
+    limit_s = MIRROR_S + DOCKER_S
+    jobs = {
+        h: partial(access.host(h).run, command, timeout_s=limit_s) for h in access.topology.hosts
+    }
+    answers = at_once(jobs, timeout_s=limit_s).items()
+    yield from check_host_updates(
+        {h: parse_host_updates(a.stdout) for h, a in answers if not isinstance(a, PghaError)}
+    )
 
 
 def _check_drill(context: Context, state: ClusterState) -> Iterator[Problem]:

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 
 from pgha.messages.errors import Refused
 from pgha.messages.program_output import error_lines
+from pgha.operations.drill.plan import CLIENTS_S
 from pgha.operations.drill.reliability import MOST_FAILING, PASSES_IN_A_ROW, CheckRun, Tally
 from pgha.time_scale import scaled
 from pgha.waiting import Deadline
@@ -28,17 +29,25 @@ class Check:
 
     usual_s: how long one run takes.
     baseline: its runs before the first fault.
+    last_failure: the end of the output of its last repeated run that failed.
     """
 
-    def __init__(self, command: str) -> None:
-        self._command, runs, limit = command, list[CheckRun](), Deadline(FIRST_RUN_S)
+    def __init__(
+        self, command: str, when: str = "even before the first fault", baseline_s: float = 0.0
+    ) -> None:
+        """when: completes the message "The check fails".
+
+        baseline_s: the least time for which its reliability is measured.
+        """
+        self._command, self._when, self._baseline_s = command, when, baseline_s
+        runs, limit = list[CheckRun](), Deadline(FIRST_RUN_S)
         while sum(each.passed for each in runs[-FIRST_PASSES:]) < FIRST_PASSES:
             run, output = self._run(FIRST_RUN_S, threading.Event())
             runs.append(run)
             failures = sum(not each.passed for each in runs)
             if not run.passed and (failures > FIRST_FAILURES or limit.passed):
                 raise Refused(
-                    f"The check fails even before the first fault: {failures} of {len(runs)} runs "
+                    f"The check fails {when}: {failures} of {len(runs)} runs "
                     f"failed, and {FIRST_PASSES} in a row must pass.",
                     next=_REMEDY,
                     details=error_lines(output),
@@ -46,7 +55,7 @@ class Check:
                 )
             time.sleep(PAUSE_S)
         self.usual_s = max(each.ended - each.began for each in runs[-FIRST_PASSES:])
-        self.baseline = Tally()
+        self.baseline, self.last_failure = Tally(), tuple[str, ...]()
 
     @contextlib.contextmanager
     def measuring_baseline(self) -> Iterator[None]:
@@ -54,13 +63,14 @@ class Check:
 
         Raises Refused if it fails too often to tell a broken application from a sound one.
         """
+        end = time.monotonic() + self._baseline_s
         with self.repeating() as runs:
             yield
-            while len(runs) < PASSES_IN_A_ROW:
+            while len(runs) < PASSES_IN_A_ROW or time.monotonic() < end:
                 time.sleep(PAUSE_S)
         self.baseline = Tally.of(runs)
         if self.baseline.share > MOST_FAILING:
-            message = f"The check fails even before the first fault: {self.baseline} failed."
+            message = f"The check fails {self._when}: {self.baseline} failed."
             raise Refused(message, next=_REMEDY)
 
     @contextlib.contextmanager
@@ -70,8 +80,9 @@ class Check:
 
         def repeat() -> None:
             while not over.wait(PAUSE_S):
-                run, _ = self._run(max(LEAST_LIMIT_S, 3 * self.usual_s), over)
+                run, output = self._run(max(LEAST_LIMIT_S, 3 * self.usual_s), over)
                 if not over.is_set():  # The end of the block kills the command.
+                    self.last_failure = self.last_failure if run.passed else error_lines(output)
                     runs.append(run)
 
         thread = threading.Thread(target=repeat, daemon=True)
@@ -103,3 +114,13 @@ class Check:
             output.seek(0)
             why = limit.timeout_message if is_late else f"exited with code {child.returncode}"
             return run, f"{output.read().decode(errors='replace')}\nIt {why}."
+
+
+def await_check(command: str) -> bool:
+    """Tell whether a check passes again within the time that clients have to come back."""
+    limit = Deadline(CLIENTS_S)
+    while not limit.passed:
+        with contextlib.suppress(Refused):
+            Check(command)
+            return True
+    return False

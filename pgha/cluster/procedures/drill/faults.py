@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -61,11 +61,13 @@ def run_plan(context: Context, plan: Plan, state: ClusterState) -> None:
 class _Observed:
     """What is known of an event so far.
 
+    is_fault: the drill has caused it, and has told the nodes so.
     begun: the writers' states just before the fault; empty if it did not get that far.
     """
 
     name: str
     victim: str
+    is_fault: bool = True
     begun: Mapping[str, Reading] = field(default_factory=dict)
     runs: Sequence[CheckRun] = ()
     stalled: Mapping[str, str] = field(default_factory=dict)
@@ -95,12 +97,20 @@ class Faults:
         # The latest kind of each client, and the clients that an earlier event has found missing.
         self._kinds, self._broken = dict[Client, verdict.Kind](), set[Client]()
         self._first: Sample | None = None
+        self._before = Sample(0.0, ())
         self._direct, self._lost = frozenset[Client](), 0
         self.state: ClusterState | None = state
         self.events, self.failures = list[DrillEvent](), list[DrillFailure]()
 
-    def prepare(self) -> None:
+    @property
+    def kinds(self) -> Mapping[Client, verdict.Kind]:
+        """What each client did before the latest event."""
+        return self._kinds
+
+    def prepare(self, baseline: Tally | None = None) -> None:
         """Watch the clients and the check before any fault.
+
+        baseline: the check's runs, if they are known already.
 
         Raises Refused if a host cannot write, or if the check is unreliable.
         """
@@ -108,7 +118,11 @@ class Faults:
         for host, error in self._await_writes(limit_s).items():
             message = f"The drill's client on {host} cannot write even before a fault: {error}."
             raise Refused(message, next=inv("doctor"))
-        with self._check.measuring_baseline() if self._check else contextlib.nullcontext():
+        with contextlib.ExitStack() as stack:
+            if self._check and baseline:
+                self._check.baseline = baseline
+            elif self._check:
+                stack.enter_context(self._check.measuring_baseline())
             first = self._watch()
         self._direct = verdict.direct_writers(first)
         # A slow check outlasts the watch, which must end just before the event.
@@ -129,21 +143,60 @@ class Faults:
         assert state.primary is not None
         seen = _Observed(name, state.primary.name)
         try:
-            self._observe(seen, state, to)
+            self._observe(seen, state, partial(self._fault, name, state, to))
         except PghaError as error:
             self._note_interruption(seen, error)
         self.state = self._await_recovery(name, is_explained=seen.is_interrupted)
         if seen.begun:
             self._record(seen)
 
+    def measure(
+        self, name: str, cause: Callable[[Sequence[CheckRun]], None], then: Callable[[], None]
+    ) -> None:
+        """Record what the caller's own work does to the clients. Its errors are raised.
+
+        cause: the work. It gets the growing list of the check's runs.
+        then: runs if the clients and the check have come back, before containers' exits count.
+        """
+        assert self.state is not None
+        assert self.state.primary is not None
+        seen = _Observed(name, self.state.primary.name, is_fault=False)
+
+        @contextlib.contextmanager
+        def work(_: float) -> Iterator[None]:
+            cause(seen.runs)
+            yield
+
+        self._observe(seen, self.state, work)
+        if not (seen.stalled or seen.clients.missing or (self._check and seen.check_s is None)):
+            then()
+        self._record(seen)
+
+    def forget_finished_clients(self, primary: str) -> None:
+        """Stop expecting the clients that have ended their work, before the primary is touched."""
+        if self._before.sessions:
+            gone = verdict.finished_clients(self._before, self._sessions(), primary)
+            left = [each for each in self._before.sessions if each.client not in gone]
+            self._before = self._before._replace(sessions=left)
+            self._kinds = {c: kind for c, kind in self._kinds.items() if c not in gone}
+
     def _note_interruption(self, seen: _Observed, error: PghaError) -> None:
         now = status(self._context, patient=True)
         self.failures.append(measures.interruption(seen.name, seen.victim, error, now))
         seen.is_interrupted = True
 
-    def _observe(self, seen: _Observed, state: ClusterState, to: str | None) -> None:
-        """Cause the event, and fill in `seen` until the clients are back or the time is up."""
+    def _observe(
+        self,
+        seen: _Observed,
+        state: ClusterState,
+        fault: Callable[[float], contextlib.AbstractContextManager[None]],
+    ) -> None:
+        """Cause the event, and fill in `seen` until the clients are back or the time is up.
+
+        fault: gets the most seconds for which it may last.
+        """
         before, self._first = self._first or self._watch(), None
+        self._before = before
         self._kinds |= verdict.classify(before)
         seen.clients = verdict.without_evidence(before, "the event did not run to its end")
         # A crash recovery cannot be cut short, and its time depends on the recent writes.
@@ -155,10 +208,10 @@ class Faults:
             if self._check:
                 seen.runs = stack.enter_context(self._check.repeating())
             for_s = limit_s + CLIENTS_S + check_s + 15.0
-            stack.enter_context(self._fault(seen.name, state, to, for_s))
+            stack.enter_context(fault(for_s))
             seen.stalled = self._await_writes(limit_s)
             if not seen.stalled:
-                self._await_clients(seen, before)
+                self._await_clients(seen, self._before)
 
     def _record(self, seen: _Observed) -> None:
         """Record an event with whatever could be measured, even if it was interrupted."""
@@ -167,8 +220,9 @@ class Faults:
         primary = after.primary.name if after and after.primary else None
         try:
             lost = self._count_lost_rows(readings) if primary else None
-            if self.state is not None:
+            if self.state is not None and seen.is_fault:
                 run_plan(context, planning.announcement(self.state, verbs.Drill()), self.state)
+            if self.state is not None:
                 patient = seen.name == UNREACHABLE and was_patient(read_journals(context))
                 kinds = {c: kind for c, kind in self._kinds.items() if c not in self._broken}
                 exits = self._exits([each.origin for each in kinds]) if kinds else {}

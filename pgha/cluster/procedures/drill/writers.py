@@ -14,7 +14,7 @@ from pgha.commands import docker
 from pgha.commands.base import Secret
 from pgha.hosts.host import Stream
 from pgha.limits import DOCKER_S
-from pgha.messages.advice import Remedy, inv
+from pgha.messages.advice import AGAIN, Remedy
 from pgha.messages.errors import Failed, PghaError, Refused
 from pgha.messages.program_output import error_text
 from pgha.operations.drill.measures import Reading
@@ -113,7 +113,7 @@ def writing(
                 raise Refused(
                     f"{name} cannot connect to the gateway of {node} at {address}:{port}, so its "
                     f"applications cannot work while {node} is the primary.",
-                    next=Remedy(f"let the firewalls admit {name} to that port").then(inv("drill")),
+                    next=Remedy(f"let the firewalls admit {name} to that port").then(AGAIN),
                 )
         stack.callback(over.set)
         threading.Thread(target=writers.keep_alive, args=(over,), daemon=True).start()

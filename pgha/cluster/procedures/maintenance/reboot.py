@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
@@ -47,13 +48,13 @@ def reboot(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outco
     Raises Refused or Failed.
     """
     access, begun = context.access, time.monotonic()
-    _require_rolling_reboot_possible(access)
+    require_rolling_reboot_possible(access)
     access.ensure_docker_access()
     state = access.whole(patient=True)
     if has_stale_reboot_entry(state):
         return cancel_reboot(context, dry_run=dry_run)
     # After an interrupted run a host may be down right now, so prefer the recorded boot IDs.
-    boots = planning.pending_reboots(state) or _check_hosts_and_read_boot_ids(access)
+    boots = planning.pending_reboots(state) or check_hosts_and_read_boot_ids(access)
     plan = partial(planning.plan_reboot_start, boots=boots, neighbours=find_neighbours(access))
     whole = context.changing.change(
         policies.REBOOT, plan, dry_run=dry_run, confirm=confirm, hold=False
@@ -66,7 +67,7 @@ def reboot(context: Context, *, dry_run: bool, confirm: Confirm | None) -> Outco
             each for each in planning.reboot_order(access.whole(patient=True)) if each in left
         )
         with after_steps(whole.done):
-            whole = combine_outcomes(whole, _reboot_host(context, name, left.pop(name)))
+            whole = combine_outcomes(whole, reboot_host(context, name, left.pop(name)))
     return replace(whole, plan=replace(whole.plan, notes=()), seconds=time.monotonic() - begun)
 
 
@@ -75,7 +76,7 @@ def cancel_reboot(context: Context, *, dry_run: bool) -> Outcome:
     return context.changing.change(policies.REBOOT, planning.cancel, dry_run=dry_run, hold=False)
 
 
-def _require_rolling_reboot_possible(access: ClusterAccess) -> None:
+def require_rolling_reboot_possible(access: ClusterAccess) -> None:
     if not access.topology.swarm:
         raise Refused(
             "A rolling reboot is impossible with all nodes on this machine.",
@@ -86,7 +87,7 @@ def _require_rolling_reboot_possible(access: ClusterAccess) -> None:
         raise Refused("Cannot reboot inside `with cluster.locked()`: the lock would be lost.")
 
 
-def _check_hosts_and_read_boot_ids(access: ClusterAccess) -> dict[str, str]:
+def check_hosts_and_read_boot_ids(access: ClusterAccess) -> dict[str, str]:
     """Return the boot ID of each node's host.
 
     Raises Refused if a host cannot be rebooted.
@@ -99,11 +100,11 @@ def _check_hosts_and_read_boot_ids(access: ClusterAccess) -> dict[str, str]:
                 next=inv("drain", seen.host),
             )
     for name in access.topology.names:
-        _require_root(access, name)
+        require_root(access, name)
     return {name: _read_boot_id(access, name) for name in access.topology.names}
 
 
-def _require_root(access: ClusterAccess, name: str) -> RootAccess:
+def require_root(access: ClusterAccess, name: str) -> RootAccess:
     """Return the means to run commands as root on the node's host.
 
     Raises Refused if none.
@@ -125,11 +126,21 @@ def _read_boot_id(access: ClusterAccess, name: str) -> str:
     return "-".join(access.reach.host(name).run(_READ_BOOT_ID, timeout_s=DOCKER_S).stdout.split())
 
 
-def _reboot_host(context: Context, name: str, boot: str) -> Outcome:
-    """Reboot a host, unless its boot ID already differs from `boot`, and bring its node back."""
+def reboot_host(
+    context: Context, name: str, boot: str, work: Callable[[RootAccess], bool] | None = None
+) -> Outcome:
+    """Reboot a host, unless its boot ID already differs from `boot`, and bring its node back.
+
+    work: runs once the node is drained, and tells whether the host needs a reboot. It runs
+        whatever the boot ID is, so it must be safe to repeat.
+    """
     access, first = context.access, None
-    if _await_new_boot_id(access, name, but="") == boot:
-        root = _require_root(access, name)
+    now = _await_new_boot_id(access, name, but="")
+    if work and now != boot:
+        _await_node(access, name)
+        boot = now
+    if now == boot:
+        root = require_root(access, name)
         # A cluster's only node is not drained: it stops with its host, so that it also starts with
         # it.
         if not access.topology.has_one_node:
@@ -137,10 +148,13 @@ def _reboot_host(context: Context, name: str, boot: str) -> Outcome:
             first = drain(
                 context, name, planning.DRAIN_REASON, dry_run=False, confirm=lambda _: True
             )
-        context.listener.said(f"Rebooting {name}.")
-        command = root.of(Command(("systemctl", "reboot")))
-        with contextlib.suppress(Unreachable):  # The host may go down before it responds.
-            access.reach.host(name).run(command, timeout_s=DOCKER_S)
+        if work is None or work(root):
+            context.listener.said(f"Rebooting {name}.")
+            command = root.of(Command(("systemctl", "reboot")))
+            with contextlib.suppress(Unreachable):  # The host may go down before it responds.
+                access.reach.host(name).run(command, timeout_s=DOCKER_S)
+        else:
+            boot = ""
     with after_steps(first.done if first else ()):
         _await_new_boot_id(access, name, but=boot)
         _await_node(access, name)

@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from pgha.cluster.context import Context
+from pgha.cluster.image_guard import review_built_image
+from pgha.cluster.image_history import forget_rejections
 from pgha.images.build import build, inspect_host_images
 from pgha.images.durability import sync_or_discard
 from pgha.images.inputs import image_name
@@ -17,8 +19,12 @@ from pgha.operations.units import inspect_units, units
 from pgha.provision.local_proxy import GATEWAY, container_name
 
 
-def build_and_advise(context: Context, *, fresh: bool, dry_run: bool) -> Outcome:
+def build_and_advise(context: Context, *, fresh: bool, retry: bool, dry_run: bool) -> Outcome:
     """Build the image, and advise `apply` if a node's container has another one."""
+    if retry and not dry_run:
+        context.access.ensure_docker_access()
+        with context.changing.locked("build"):
+            forget_rejections(context.access, f"{context.by}: build")
     outcome, access = build_image(context, fresh=fresh, dry_run=dry_run), context.access
     if dry_run:
         return outcome
@@ -31,6 +37,15 @@ def build_and_advise(context: Context, *, fresh: bool, dry_run: bool) -> Outcome
 
 
 def build_image(context: Context, *, fresh: bool, dry_run: bool, keep: bool = False) -> Outcome:
+    """Build or deliver the image on every host, unless the nodes must not get it."""
+    context.access.ensure_docker_access()
+    with context.changing.locked_for_all("build", dry_run=dry_run):
+        outcome = deliver_image(context, fresh=fresh, dry_run=dry_run, keep=keep)
+        notes = review_built_image(context, fresh=fresh) if outcome.done and not keep else ()
+    return with_notes(outcome, *notes) if notes else outcome
+
+
+def deliver_image(context: Context, *, fresh: bool, dry_run: bool, keep: bool = False) -> Outcome:
     """Build or deliver the image on every host, under the cluster's lock."""
     access, changing = context.access, context.changing
     access.ensure_docker_access()

@@ -50,7 +50,7 @@ def site(monkeypatch):
 )
 def test_build_leaves_an_intact_image_on_the_disk(site, empty, done):
     site.empty += empty
-    hosts.build_image(site.context, fresh=False, dry_run=False)
+    hosts.deliver_image(site.context, fresh=False, dry_run=False)
     assert site.log == done.split()
 
 

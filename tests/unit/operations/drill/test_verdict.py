@@ -12,6 +12,7 @@ from pgha.operations.drill.verdict import (
     Sample,
     classify,
     direct_writers,
+    finished_clients,
     judge,
     with_exits,
 )
@@ -140,6 +141,17 @@ def test_a_removed_container_is_told_from_a_process_and_from_a_restarted_task():
     found = with_exits(judged([BUSY]), {WEB: Kind.WORKER}, {WEB.origin: Exit(None)})
     assert "container is gone" in found.missing[WEB].text
     assert with_exits(judged([]), {WEB: Kind.LISTENER}, {WEB.origin: Exit(None)}).missing
+
+
+def test_a_job_may_end_before_the_switchover_but_not_by_the_restart_of_a_standby():
+    def finished(had, *now):
+        return finished_clients(Sample(100.0, [had]), Sample(130.0, now), "db1")
+
+    assert finished(BUSY) == {WEB}
+    assert not finished(BUSY, NEW)
+    assert not finished(LISTENER)
+    assert not finished(replace(BUSY, server="standby"))
+    assert not finished(replace(BUSY, entry="db2"))
 
 
 def test_a_busy_client_in_a_crash_loop_is_not_back():
