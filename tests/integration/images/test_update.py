@@ -180,14 +180,21 @@ while True:
 
 
 @pytest.mark.parametrize(
-    ("habit", "said"),
-    [(("1", "survives"), "of the transactions failed"), (("30", "dies"), "has exited 2 times")],
-    ids=["errors", "crashes"],
+    ("port", "habit", "said"),
+    [
+        ("5432", ("1", "survives"), "of the transactions failed"),
+        ("5432", ("30", "dies"), "has exited 2 times"),
+        ("5434", ("1", "survives"), "of the transactions failed"),
+    ],
+    ids=["errors", "crashes", "reader"],
 )
-def test_without_a_check_it_goes_back_if_a_client_fails_although_it_is_connected(shop, habit, said):
+def test_without_a_check_it_goes_back_if_a_client_fails_although_it_is_connected(
+    shop, port, habit, said
+):
     name, image = f"{shop.name}-worker", client_image(shop.settings)
+    url = shop.url.replace("db:5432", f"db:{port}")
     options = ("--name", name, "--restart=always", "--network", f"{shop.name}-apps")
-    docker("run", "-d", *options, image, "python3", "-c", WORKER, shop.url, *habit)
+    docker("run", "-d", *options, image, "python3", "-c", WORKER, url, *habit)
     try:
         shop.offer(candidates.BREAKS_SEARCH)
         assert said in " ".join(shop.update("--for", "2m", check=1).stderr.split())

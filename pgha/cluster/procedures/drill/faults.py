@@ -107,6 +107,11 @@ class Faults:
         """What each client did before the latest event."""
         return self._kinds
 
+    @property
+    def has_readers(self) -> bool:
+        """Whether a client had a session on a standby before the latest event."""
+        return any(each.server == "standby" for each in self._before.sessions)
+
     def prepare(self, baseline: Tally | None = None) -> None:
         """Watch the clients and the check before any fault.
 

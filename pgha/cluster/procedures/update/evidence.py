@@ -12,6 +12,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_value
 from pgha.commands import docker
 from pgha.limits import DOCKER_S
+from pgha.operations.databases.psql import Psql
 from pgha.operations.drill.clients import container_origin
 from pgha.operations.drill.reliability import Tally
 from pgha.waiting import run_all_or_raise
@@ -22,9 +23,14 @@ _TRANSACTIONS = (
 )
 
 
-def read_transactions(context: Context) -> dict[str, Tally]:
-    """Return each database's transactions on the primary, with those rolled back as failures."""
-    found = json.loads(query_value(context, psql_on_primary(context), _TRANSACTIONS))
+def read_transactions(context: Context, node: str = "") -> dict[str, Tally]:
+    """Return each database's transactions, with those that were rolled back as failures.
+
+    node: the node to ask; "" for the primary.
+    """
+    topology = context.access.topology
+    psql = Psql(context.settings, topology.node(node)) if node else psql_on_primary(context)
+    found = json.loads(query_value(context, psql, _TRANSACTIONS))
     return {name: Tally(*counts) for name, counts in found.items()}
 
 

@@ -30,10 +30,13 @@ from pgha.operations.local_proxies import Proxies
 from pgha.operations.update import phases
 from pgha.operations.update import plan as planning
 from pgha.operations.update import trial as judging
+from pgha.protocol.report import Role
 from pgha.waiting import Deadline
 
 # Each look queries the primary and every host's Docker.
 WATCH_PAUSE_S = 2.0
+# Long enough for the 50 transactions that a verdict needs, at two a second.
+READERS_S = 30.0
 
 
 class Trial:
@@ -65,7 +68,7 @@ class Trial:
             with self._watching:
                 faults.measure(
                     "update",
-                    partial(self._switch, faults),
+                    partial(self._switch, faults, writers),
                     partial(self._watch, faults, writers, proxies),
                 )
                 self._require_no_failure(faults.failures)
@@ -101,15 +104,18 @@ class Trial:
         since = judging.transactions_since(self._first, read_transactions(self._run.context))
         return judging.rollback_fault(self._usual, since)
 
-    def _switch(self, faults: Faults, runs: Sequence[CheckRun]) -> None:
+    def _switch(self, faults: Faults, writers: Writers, runs: Sequence[CheckRun]) -> None:
         run, settings = self._run, self._run.context.settings
         state, due = run.access.whole(patient=True), phases.outdated(run.read_nodes())
         if state.primary is None or state.primary.name in due:
             if others := [n.name for n in state.nodes if n is not state.primary]:
                 with run.step(planning.nodes_title(others)):
+                    standbys = state.having(Role.STANDBY) if faults.has_readers else ()
+                    usual = {n.name: read_transactions(run.context, n.name) for n in standbys}
                     run.in_turn(planning.nodes_title(others), phases.followers)
                     run.change(lambda now: phases.plan_replay_test(now, others))
                     self._await_check(runs)
+                    self._watch_readers(faults, writers, usual)
                     faults.forget_finished_clients(state.primary.name if state.primary else "")
             with run.step(planning.switch_title(state)):
                 run.in_turn(planning.switch_title(state), phases.switch)
@@ -137,6 +143,25 @@ class Trial:
                 message = "The check has been failing since the standbys got the new image."
                 raise Failed(message, details=self._check.last_failure)
             time.sleep(PAUSE_S)
+
+    def _watch_readers(
+        self, faults: Faults, writers: Writers, usual: Mapping[str, Mapping[str, Tally]]
+    ) -> None:
+        """Watch the standbys' clients now. After the switchover, they may read from the old image.
+
+        usual: each standby's transactions before its restart; empty if no client reads from one.
+        """
+        context, end = self._run.context, time.monotonic() + min(self._for_s, READERS_S)
+        first = {name: read_transactions(context, name) for name in usual}
+        exits = Exits(self._run.access, [*writers.streams])
+        while usual and time.monotonic() < end:
+            time.sleep(WATCH_PAUSE_S)
+            for name, before in usual.items():
+                since = judging.transactions_since(first[name], read_transactions(context, name))
+                if fault := judging.rollback_fault([before], since):
+                    raise Failed(fault)
+            if fault := judging.crash_fault(faults.kinds, exits.read()):
+                raise Failed(fault)
 
     def _watch(self, faults: Faults, writers: Writers, proxies: Proxies | None) -> None:
         """Raise Failed unless the check, the clients, the writes and the nodes stay well."""
