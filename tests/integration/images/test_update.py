@@ -162,7 +162,8 @@ def test_an_image_that_only_the_check_rejects_is_undone_remembered_and_alerted(s
 
 
 # Both poll five times a second. One survives its errors, and the other dies of its rare job.
-WORKER = f"""
+# A session reports its transactions to pg_stat_database only when it has used a table.
+WORKER = """
 import sys, time, psycopg
 every, survives = int(sys.argv[2]), sys.argv[3] == "survives"
 while True:
@@ -170,7 +171,8 @@ while True:
         with psycopg.connect(sys.argv[1], autocommit=True) as session:
             for turn in range(1, 10**9):
                 try:
-                    session.execute("SELECT 1" if turn % every else "{candidates.SEARCH}")
+                    what = "relname" if turn % every else "to_tsvector('english', relname)"
+                    session.execute("SELECT " + what + " FROM pg_class LIMIT 1")
                 except psycopg.errors.ConfigFileError:
                     survives or sys.exit(1)
                 time.sleep(0.2)
@@ -188,9 +190,7 @@ while True:
     ],
     ids=["errors", "crashes", "reader"],
 )
-def test_without_a_check_it_goes_back_if_a_client_fails_although_it_is_connected(
-    shop, port, habit, said
-):
+def test_without_a_check_it_goes_back_if_a_connected_client_fails(shop, port, habit, said):
     name, image = f"{shop.name}-worker", client_image(shop.settings)
     url = shop.url.replace("db:5432", f"db:{port}")
     options = ("--name", name, "--restart=always", "--network", f"{shop.name}-apps")
