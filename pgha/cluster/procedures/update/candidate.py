@@ -29,6 +29,7 @@ from pgha.operations.update import plan as planning
 from pgha.operations.update.result import PackageChange
 from pgha.provision.collations import require_same_collations
 from pgha.status.advisories import describe_vulnerable
+from pgha.status.backups import REHEARSE
 from pgha.status.state import NodeState
 from pgha.status.updates import image_age_problems, packages_dates, running_programs
 from pgha.waiting import wait_until
@@ -125,7 +126,7 @@ def restore_with_new_image(run: UpdateRun) -> None:
                 _restore(run, is_new=False)
             except PghaError as other:
                 other.message = f"The test restore fails with the old image too. {other.message}"
-                other.next = inv("backup", rehearse=True)
+                other.next = REHEARSE
                 raise _not_the_image(other) from error
             raise
 
