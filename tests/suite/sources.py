@@ -34,6 +34,7 @@ _DOCTOR = (
     "i/backup/test_erased_bucket.py"
 )
 _DRILL = "i/failover/test_drill*.py lab/test_drill.py"
+_UPDATE = "i/images/test_*update*.py lab/test_update.py"
 _SWARM = "lab/test_init.py lab/test_neighbours.py lab/test_rented.py"
 _MANUAL = "i/cli/test_documents.py i/cli/test_examples.py i/cli/test_runbooks.py"
 
@@ -58,7 +59,8 @@ FOLDERS = {
     "pgha/cluster/procedures/configuration": f"{_APPLY} {_SWARM}",
     "pgha/cluster/procedures/databases": "i/databases",
     "pgha/cluster/procedures/diagnostics": f"i/diagnostics {_DAMAGE}",
-    "pgha/cluster/procedures/drill": _DRILL,
+    "pgha/cluster/procedures/drill": f"{_DRILL} {_UPDATE}",
+    "pgha/cluster/procedures/update": _UPDATE,
     "pgha/cluster/procedures/maintenance": (
         f"{_PROCEDURES} i/maintenance/test_main*.py i/failover i/provision"
     ),
@@ -103,6 +105,7 @@ FOLDERS = {
     "pgha/operations/create": "unit/operations/create i/provision i/migration stories",
     "pgha/operations/databases": "i/databases",
     "pgha/operations/drill": _DRILL,
+    "pgha/operations/update": _UPDATE,
     "pgha/operations/failover": f"{_PLANS} {_NODE}",
     "pgha/operations/maintenance": "unit/operations/maintenance i/maintenance/test_maintenance.py",
     "pgha/operations/recovery": f"{_PLANS} i/failover i/configuration {_DAMAGE}",
@@ -147,6 +150,7 @@ FEATURES = {
     "backup|backrest|restore|repositor|expiry|retention_record|bucket|lineage|listing": _BACKUPS,
     "recovered|lost_cluster|programs/inspection|Dockerfile": _BACKUPS,
     "drill|restore_checks|rehearsing|libpq": _DRILL,
+    "image_guard|image_history|kept|examination|host_up|start_programs|image_packages": _UPDATE,
     "undo|table_catalog|commands/changes": "i/undo",
     "pooler|pgbouncer": "i/pgbouncer i/access i/provision/test_one_node.py chaos/test_pooler.py",
     "pgpool|pool_hba|lobby": "i/pgpool i/access",
