@@ -267,7 +267,7 @@ def test_an_unready_cluster_is_refused(shop):
     assert "even before the update" in shop.update("--check", "false", check=3).stderr
     shop.change(LOG_MAX_MB="24")
     assert "inv apply" in shop.update(check=3).stderr
-    shop.change(LOG_MAX_MB="20", EXTRA_PACKAGES="jq")
+    shop.change(LOG_MAX_MB="50", EXTRA_PACKAGES="jq")
     assert "which is not the nodes' image" in " ".join(shop.update(check=3).stderr.split())
     shop.change(EXTRA_PACKAGES="")
     for node in ("node-0", "node-1"):
