@@ -29,7 +29,7 @@ class HostUpdates:
 
     is_current: the package lists were just downloaded.
     reboot: why the host needs a reboot; "" if it does not.
-    automatic: what unattended-upgrades may do by itself, of `docker` and `reboot`.
+    automatic: what unattended-upgrades may do automatically, of `docker` and `reboot`.
     """
 
     has_apt: bool = False

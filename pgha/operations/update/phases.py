@@ -90,13 +90,13 @@ def remaining(state: ClusterState, provision: Provision, now: Nodes) -> tuple[Ph
 
 
 def plan_repair(
-    state: ClusterState, provision: Provision, now: Nodes, name: str, *, anew: bool
+    state: ClusterState, provision: Provision, now: Nodes, name: str, *, recreate: bool
 ) -> Plan:
     """Plan the restart of a node that is out of service. That needs neither primary nor quorum.
 
-    anew: replace its container if that has another image.
+    recreate: replace its container if that has another image.
     """
-    update = replace(_replacement(provision), anew=anew and name in outdated(now))
+    update = replace(_replacement(provision), anew=recreate and name in outdated(now))
     plan = plan_node_restart(provision, now[name], provision.topology.node(name), update, name)
     (restart,), *_ = plan.stages
     # Without a primary, a node may need another one back before it can serve.
@@ -104,13 +104,15 @@ def plan_repair(
     return replace(plan, stages=stages(replace(restart, needs=always_true(), ensures=ensures)))
 
 
-def out_of_service(state: ClusterState, now: Nodes, *, anew: bool) -> list[str]:
-    """Return the stopped nodes; with `anew` also the failing ones that have another image."""
+def out_of_service(state: ClusterState, now: Nodes, *, recreate: bool) -> list[str]:
+    """Return the stopped nodes; with `recreate` also the failing ones that have another image."""
 
     def fails(name: str) -> bool:
         return state.node(name) is not state.primary and not state.streams(name)
 
-    return [n for n, e in now.items() if not e.runs or (anew and n in outdated(now) and fails(n))]
+    return [
+        n for n, e in now.items() if not e.runs or (recreate and n in outdated(now) and fails(n))
+    ]
 
 
 def plan_replay_test(state: ClusterState, names: Collection[str]) -> Plan:

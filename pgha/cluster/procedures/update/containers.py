@@ -40,19 +40,21 @@ def test_logins(run: UpdateRun) -> None:
     run.change(lambda s: Plan("Test logins", stages(login_test_steps(provision, s, names, names))))
 
 
-def restart_failed_nodes(run: UpdateRun, *, anew: bool) -> None:
+def restart_failed_nodes(run: UpdateRun, *, recreate: bool) -> None:
     """Start the nodes that an interrupted run has left stopped.
 
-    anew: also replace the container of each failing node that has another image.
+    recreate: also replace the container of each failing node that has another image.
     """
     now, provision = run.read_nodes(), run.access.provision
-    for name in phases.out_of_service(run.access.whole(patient=True), now, anew=anew):
-        run.change(partial(phases.plan_repair, provision=provision, now=now, name=name, anew=anew))
+    for name in phases.out_of_service(run.access.whole(patient=True), now, recreate=recreate):
+        run.change(
+            partial(phases.plan_repair, provision=provision, now=now, name=name, recreate=recreate)
+        )
 
 
 def repair_after_interruption(run: UpdateRun) -> None:
     """Finish the restart, the switchover or the start of a proxy at which a run has stopped."""
-    restart_failed_nodes(run, anew=False)
+    restart_failed_nodes(run, recreate=False)
     run.context.changing.settled()
     if not run.access.topology.has_one_node:
         run.change(phases.plan_rest_of_switchover, hold=True)
@@ -62,7 +64,7 @@ def repair_after_interruption(run: UpdateRun) -> None:
 
 def replace_all(run: UpdateRun, title: str) -> None:
     """Replace every container that still has another image, the primary's last."""
-    restart_failed_nodes(run, anew=True)
+    restart_failed_nodes(run, recreate=True)
     run.in_turn(title, phases.remaining)
     replace_poolers(run)
     replace_proxies(run)
