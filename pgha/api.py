@@ -11,6 +11,7 @@ from pgha.cluster.procedures.configuration.import_env import ImportedFile as Imp
 from pgha.cluster.procedures.configuration.new import NewFiles as NewFiles
 from pgha.cluster.procedures.databases.create import CreatedDatabase as CreatedDatabase
 from pgha.cluster.procedures.databases.dump import Dumped as Dumped
+from pgha.cluster.procedures.databases.rotate import RotatedUsers as RotatedUsers
 from pgha.cluster.procedures.diagnostics.monitoring import Delivery as Delivery
 from pgha.cluster.procedures.diagnostics.report import Report as Report
 from pgha.cluster.procedures.provision.prune import Pruned as Pruned

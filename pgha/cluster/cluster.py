@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from pgha.cluster.procedures.configuration.new import NewFiles
     from pgha.cluster.procedures.databases.create import CreatedDatabase
     from pgha.cluster.procedures.databases.dump import Dumped
+    from pgha.cluster.procedures.databases.rotate import RotatedUsers
     from pgha.cluster.procedures.diagnostics.monitoring import Delivery
     from pgha.cluster.procedures.diagnostics.report import Report
     from pgha.cluster.procedures.provision.prune import Pruned
@@ -322,8 +323,8 @@ class Cluster:
     ) -> Mapping[str, str]:
         """Return the connection string in every form of `dsn`, by the form's name.
 
-        For clients in containers no host is contacted; `certificates` writes the CA file that some
-        forms refer to.
+        For clients in containers, a host is contacted only to ask for the login of `user`, which
+        `user_rotate` changes. `certificates` writes the CA file that some forms refer to.
 
         user: the role to connect as; None: POSTGRES_USER.
         database: the database to connect to.
@@ -1848,6 +1849,81 @@ class Cluster:
         from pgha.cluster.procedures.databases.users import set_passwords
 
         return set_passwords(self._context, passwords, dry_run=dry_run)
+
+    def user_rotate(
+        self,
+        names: Sequence[str] | str | None,
+        *,
+        database: str | None = None,
+        write: Path | str | None = None,
+        new_password: bool = False,
+        force: bool = False,
+        direct: bool = False,
+        pooler: bool = False,
+        inside: bool = False,
+        form: str | None = None,
+        proxy: str | None = None,
+        ca_path: str | None = None,
+        fail_fast: bool = False,
+        dry_run: bool = False,
+        tell: Callable[[RotatedUsers], None] | None = None,
+    ) -> RotatedUsers:
+        """Issue a second URL for each role. The old one works until `finish_user_rotation`.
+
+        A role whose rotation is under way keeps the URL that it has got.
+
+        names: the roles; None: every application's role that has a password.
+        database: the database in the URLs; None: one that the role owns or may use.
+        write: a dotenv file in which to update DATABASE_URL, for a single role.
+        new_password: replace the new URL of a rotation that is under way, because it was lost.
+        force: do so even if clients use that URL.
+        direct, pooler, inside, form, proxy, ca_path, fail_fast: as in `dsn`. Without any of these,
+            the URL in `write` keeps its address.
+        dry_run: return the plan without changing anything.
+        tell: receives the result before the call completes. If it raises, the passwords count as
+            not delivered, and the next call sets new ones.
+
+        Raises Usage for an invalid name or conflicting options. Raises Refused without a primary,
+        or if a named role is missing or cannot log in. Raises Locked if another command is changing
+        the cluster, and Failed if a step fails.
+        """
+        from pgha.cluster.procedures.access.dsn import UrlOptions
+        from pgha.cluster.procedures.databases.rotate import UrlRequest, start
+
+        return start(
+            self._context,
+            names,
+            UrlRequest(
+                UrlOptions(direct, pooler, inside, False, proxy, ca_path, fail_fast),
+                form,
+                database,
+                write,
+            ),
+            new_password=new_password,
+            force=force,
+            dry_run=dry_run,
+            tell=tell,
+        )
+
+    def finish_user_rotation(
+        self, names: Sequence[str] | str | None, *, force: bool = False, dry_run: bool = False
+    ) -> Outcome:
+        """Disable the URLs that `user_rotate` has replaced, and end their sessions.
+
+        It also copies later changes of a role's attributes and settings to its second login.
+
+        names: the roles; None: every application's role.
+        force: continue although clients use an old URL, or a node is down. In the latter case the
+            rotation stays unfinished until this is called again with all nodes.
+        dry_run: return the plan without changing anything.
+
+        Raises Usage for an invalid name. Raises Refused without a primary, if a node is down, or if
+        clients use an old URL; `details` names them. Raises Locked if another command is changing
+        the cluster, and Failed if a step fails.
+        """
+        from pgha.cluster.procedures.databases.rotate import finish
+
+        return finish(self._context, names, force=force, dry_run=dry_run)
 
     def user_delete(self, name: str, *, dry_run: bool = False) -> Outcome:
         """Drop a role that owns nothing.

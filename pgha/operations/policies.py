@@ -90,6 +90,7 @@ USER_CREATE = Policy("user.create")
 USER_DELETE = Policy("user.delete")
 USER_PASSWORD = Policy("user.password")
 USER_PASSWORDS = Policy("user.passwords")
+USER_ROTATE = Policy("user.rotate")
 
 
 def require_preconditions(policy: Policy, state: ClusterState, version: int) -> None:

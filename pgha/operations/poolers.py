@@ -31,6 +31,11 @@ _DRAIN_S = CLIENTS_S + TRANSACTIONS_S + 60.0
 _UNTIL_LISTED = (
     'read -r it; until printf "%s\\n" "$it" | grep -Ff - "$1" | grep -qvF "$2"; do sleep 0.1; done'
 )
+# Waits until no line with a real key begins with the input.
+_UNTIL_UNLISTED = (
+    'IFS= read -r it; export it; until awk -v zero="$2" '
+    """'index($0, ENVIRON["it"]) == 1 && !index($0, zero) {exit 1}' "$1"; do sleep 0.1; done"""
+)
 _ZERO_KEY = f':{"A" * 43}="'
 
 
@@ -136,6 +141,28 @@ def wait_for_login_steps(state: ClusterState, role: str, verifier: Secret | None
             Run(
                 (docker.exec_in(state.topology.node(node.name).container, wait),),
                 fails=f"PgBouncer on {node.name} did not load the password within {LOGIN_S:g} s.",
+            ),
+        )
+        for node in state.answering
+        if node.pooler and (node is state.primary or state.streams(node.name))
+    )
+
+
+def wait_for_logout_steps(state: ClusterState, role: str) -> Stage:
+    """Return the steps that wait until no running pooler has a password for a role.
+
+    A pooler then disconnects the role's clients by itself.
+    """
+    script = ("sh", "-c", _UNTIL_UNLISTED, "sh", str(paths.POOLER_USERS), _ZERO_KEY)
+    line = '"' + role.replace('"', '""') + '" "\n'
+    wait = Command(("timeout", f"{LOGIN_S:g}", *script), line, "postgres")
+    return tuple(
+        step_on_running_node(
+            f"Wait for PgBouncer on {node.name} to reject {role}",
+            node.name,
+            Run(
+                (docker.exec_in(state.topology.node(node.name).container, wait),),
+                fails=f"PgBouncer on {node.name} still accepts {role} after {LOGIN_S:g} s.",
             ),
         )
         for node in state.answering

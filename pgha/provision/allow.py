@@ -11,6 +11,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Network
 
+from pgha.commands.second_login import second_login_name
 from pgha.protocol import gateway, lobby_addresses
 from pgha.provision.container import Provision
 from pgha.provision.trusted import without_gateway
@@ -139,6 +140,7 @@ def _exclusive_rules(
 
     local: the entries that also apply to connections from Docker's gateway.
     """
+    entries, local = (_with_second_logins(each, settings) for each in (entries, local))
     yield _hba_line("host", settings.replication_user, within, "reject")
     yield from (_hba_line("hostssl", e.role, e.network, _SCRAM) for e in entries if e.role)
     yield from (
@@ -149,6 +151,22 @@ def _exclusive_rules(
     if any(not each.role for each in local):
         yield gateway.gateway_rule("hostssl", "all", _SCRAM)
     yield _hba_line("host", None, within, "reject")
+
+
+def _with_second_logins(entries: Sequence[Allowed], settings: Settings) -> list[Allowed]:
+    """Add an entry for the second login of each application's role.
+
+    `+ROLE` would admit every member of the role, and only PostgreSQL understands it.
+    """
+    own = (settings.postgres_user, settings.replication_user)
+    named = ((e.role, e.network) for e in entries if e.role and e.role not in own)
+    return [*entries, *(Allowed(second_login_name(role), network) for role, network in named)]
+
+
+def omits_second_login(rules: str, role: str) -> bool:
+    """Tell whether an hba file names a role but not its second login, as earlier releases did."""
+    is_named = any(entry.role == role for entry in entries_from_hba(rules))
+    return is_named and f"hostssl all {quote_role(second_login_name(role))} " not in rules
 
 
 def _lobby_rules(provision: Provision) -> Iterator[str]:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 
+from pgha.messages.advice import inv
 from pgha.messages.shown import format_size
 from pgha.operations.databases.catalog import Database, User
 from pgha.operations.databases.extensions import Extensions
@@ -28,6 +30,14 @@ def print_users(users: Sequence[User], printer: Printer) -> None:
         return
     rows = ((u.name, _role_kind(u), *map(", ".join, (u.owns, u.reads, u.writes))) for u in users)
     print_table(("role", "kind", "owns", "reads", "writes"), rows, rich_console(printer.out))
+    for user in users:
+        finish = inv("user.rotate", shlex.quote(user.name), finish=True)
+        if len(user.logins) > 1:
+            printer.say(f"{user.name} has two URLs. To disable the old one: {finish}")
+        elif user.login_differs:
+            printer.say(f"A change to {user.name} does not apply to its URL yet. Run {finish}")
+        elif user.logins not in ((), (user.name,)):
+            printer.say(f"Applications of {user.name} log in as {user.logins[0]}.")
 
 
 def print_extensions(found: Extensions, printer: Printer) -> None:

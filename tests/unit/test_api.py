@@ -17,7 +17,7 @@ import pytest
 from fabric import Connection
 
 import pgha
-from pgha import Cluster, Secret, Usage
+from pgha import Cluster, Refused, Secret, Usage
 from pgha.cluster import cluster as facade
 from pgha.cluster.connections import ClusterAccess
 from pgha.operations.restore.recovery_target import parse_target, target_as_text
@@ -107,7 +107,11 @@ def test_password_callback_may_return_a_plain_str():
     assert access.credentials.sudo == Secret("sesame")
 
 
-def test_dsn_method_returns_what_the_command_prints():
+def test_dsn_method_returns_what_the_command_prints_even_if_no_host_answers(monkeypatch):
+    def refuse(*_):
+        raise Refused("No host answers.")
+
+    monkeypatch.setattr(ClusterAccess, "ensure_docker_access", refuse)
     assert (
         cluster_with().dsn(user="app", database="shop").startswith("postgresql://app@db:5432/shop?")
     )

@@ -60,6 +60,8 @@ upgrade --trust-owners
 user.create --password --password-file --reads --writes
 user.password --password --password-file
 user.passwords --file
+user.rotate --role --all --force --new-password --write --database --direct --pooler --inside --for
+    --proxy --ca-path --fail-fast
 verify --node
 """
 # Flags that share their path with another use, which is completed in their place.

@@ -14,6 +14,7 @@ from typing import Any
 
 from pgha.commands.postgres import valid_name
 from pgha.commands.probing import HEALTH_CHECK
+from pgha.commands.second_login import MARK, MIRRORS_ROLE, REPLACED_AT, second_login_name
 from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
 
@@ -68,6 +69,8 @@ class User:
     owns: the names of the databases that it owns.
     reads: the names of the databases for which it has the right `reads`.
     writes: the names of the databases for which it has the right `writes`.
+    logins: the user names under which it has a password; two during `user.rotate`.
+    login_differs: its second login lacks a change to its attributes or settings.
     """
 
     name: str
@@ -76,6 +79,8 @@ class User:
     owns: tuple[str, ...]
     reads: tuple[str, ...]
     writes: tuple[str, ...]
+    logins: tuple[str, ...] = ()
+    login_differs: bool = False
 
     def as_dict(self) -> dict[str, object]:
         """Return the fields as a JSON-compatible dict."""
@@ -114,6 +119,12 @@ class RoleEntry:
     unused: it owns nothing and has no privileges.
     member_of: the roles of which it is a member.
     expired: its VALID UNTIL has passed, so no password lets it log in.
+    has_password: it has a password.
+    no_connections: its CONNECTION LIMIT is 0.
+    replaced_at: the value of its setting REPLACED_AT, if it has one.
+    rotation: for a second login, the state in its comment; otherwise None.
+    mirrors: for a second login, the roles whose attributes and settings it has.
+    used_in: the databases in which it owns something or has privileges.
     """
 
     name: str
@@ -124,6 +135,12 @@ class RoleEntry:
     unused: bool = False
     member_of: tuple[str, ...] = ()
     expired: bool = False
+    has_password: bool = True
+    no_connections: bool = False
+    replaced_at: str | None = None
+    rotation: str | None = None
+    mirrors: tuple[str, ...] = ()
+    used_in: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -158,9 +175,19 @@ class Catalog:
         )
 
     def listed_users(self) -> tuple[User, ...]:
-        """Return all roles except PostgreSQL's predefined roles and pgha's group roles."""
-        roles = (role for _, role in sorted(self.roles.items()) if not role.group)
+        """Return all roles except PostgreSQL's own, and pgha's group roles and second logins."""
+        hidden = self.second_logins()
+        roles = (r for name, r in sorted(self.roles.items()) if not r.group and name not in hidden)
         return tuple(self._user(role) for role in roles if not role.name.startswith("pg_"))
+
+    def second_login(self, role: str) -> RoleEntry | None:
+        """Return the second login that `user.rotate` has made for a role, if there is one."""
+        found = self.roles.get(second_login_name(role))
+        return found if found and found.rotation is not None and role in found.member_of else None
+
+    def second_logins(self) -> dict[str, str]:
+        """Return the role of each second login."""
+        return {found.name: role for role in self.roles if (found := self.second_login(role))}
 
     def _user(self, role: RoleEntry) -> User:
         databases = [d for name, d in sorted(self.databases.items()) if name not in TEMPLATES]
@@ -169,7 +196,10 @@ class Catalog:
             tuple(d.name for d in databases if d.groups.get(right) in role.member_of)
             for right in Right
         )
-        return User(role.name, role.login, role.superuser, owns, reads, writes)
+        second = self.second_login(role.name)
+        logins = tuple(each.name for each in (role, second) if each and each.has_password)
+        differs = second is not None and role.name not in second.mirrors
+        return User(role.name, role.login, role.superuser, owns, reads, writes, logins, differs)
 
 
 def query(*, sizes: bool = False) -> str:
@@ -205,16 +235,30 @@ def query(*, sizes: bool = False) -> str:
     || encode(sha256(textsend(rolpassword)), 'hex')) IS TRUE AS never_shown,
   (rolvaliduntil < now()) IS TRUE AS expired,
   NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) AS unused,
-  ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid) AS member_of
-  FROM pg_authid r) r))"""
+  ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid) AS member_of,
+  rolpassword IS NOT NULL AS has_password, rolconnlimit = 0 AND NOT rolsuper AS no_connections,
+  (SELECT split_part(c, '=', 2) FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = 0
+    AND setrole = r.oid AND starts_with(c, '{REPLACED_AT}=')) AS replaced_at,
+  rotation,
+  ARRAY(SELECT o.rolname FROM pg_auth_members JOIN pg_authid o ON o.oid = roleid
+    WHERE rotation IS NOT NULL AND member = r.oid AND {MIRRORS_ROLE}) AS mirrors,
+  ARRAY(SELECT datname FROM pg_database WHERE oid IN (SELECT CASE dbid WHEN 0 THEN objid
+    ELSE dbid END FROM pg_shdepend WHERE refobjid = r.oid) ORDER BY 1) AS used_in
+  FROM pg_authid r,
+    substring(shobj_description(r.oid, 'pg_authid') FROM '^{MARK}(.*)') rotation) r))"""
 
 
 def parse(answer: str) -> Catalog:
     """Parse the result of `query`."""
     document = json.loads(answer)
-    roles = (RoleEntry(**r | {"member_of": tuple(r["member_of"])}) for r in document["roles"])
+    roles = map(_parse_role_row, document["roles"])
     databases = map(_parse_database_row, document["databases"])
     return Catalog({each.name: each for each in databases}, {each.name: each for each in roles})
+
+
+def _parse_role_row(row: dict[str, Any]) -> RoleEntry:
+    lists: dict[str, Any] = {k: tuple(v) for k, v in row.items() if isinstance(v, list)}
+    return RoleEntry(**row | lists)
 
 
 def _parse_database_row(row: dict[str, Any]) -> DatabaseEntry:

@@ -26,7 +26,9 @@ from pgha.operations.databases.catalog import (
     check_name,
     locale_options,
 )
+from pgha.operations.databases.logins import check_not_reserved, logins_of
 from pgha.operations.databases.psql import Psql, do_block
+from pgha.operations.databases.rotate import record_step, remove_second_login_stages
 from pgha.operations.plan import Plan, Stage, Step, stages
 from pgha.operations.poolers import wait_for_login_steps
 from pgha.programs.load.job import sort_order
@@ -66,6 +68,7 @@ def check(settings: Settings, name: str, owner: str) -> None:
         raise Usage(f"PgBouncer reserves the name {paths.POOLER_ADMIN}.")
     if owner.startswith(tuple(right.prefix for right in Right)) or owner.startswith("pgha_owns_"):
         raise Usage(f"pgha reserves names like {owner} for its own roles.")
+    check_not_reserved(owner)
     users.check(settings, owner, None)
 
 
@@ -102,6 +105,9 @@ def db_create(
         *steps,
         wait_for_login_steps(state, owner, wanted.verifier) if sets else None,
     )
+    if sets and owner in catalog.roles:
+        planned += remove_second_login_stages(logins_of(catalog, owner), psql, state)
+        planned += stages(record_step([owner], psql) if wanted.new_password else None)
     title = f"Create the database {name}"
     if others:
         title = f"Create the databases {', '.join((name, *others))}"

@@ -63,17 +63,17 @@ def user_with_rights(
     catalog: Catalog,
     state: ClusterState,
     *,
-    has_password: bool,
+    login: str | None,
 ) -> Plan:
     """Plan a role that has the given right in each of the databases in `rights`.
 
-    has_password: the role already exists with this password, and only gets the rights. This is how
-        an interrupted run resumes.
+    login: the role's login that already has this password, if any. The role then only gets the
+        rights. This is how an interrupted run resumes.
 
     Raises Refused.
     """
     role = catalog.roles.get(name)
-    if role is not None and not has_password:
+    if role is not None and login is None:
         raise Refused(
             f"The role {name} already exists with a different password.",
             details=("Retry with the role's current password, or reset the password first.",),
@@ -99,8 +99,8 @@ def user_with_rights(
     words = ", ".join(f"{right} {database}" for database, right in rights.items())
     join = psql.run(f"GRANT {', '.join(groups)} TO {quote_identifier(name)}")
     plan = users.user_create(psql.settings, name, password)(state)
-    if role is not None:
-        known = stages(users.set_pgpool_password_steps(state, name, password))
+    if login is not None:
+        known = stages(users.set_pgpool_password_steps(state, login, password))
         plan = replace(plan, title=f"Grant privileges to the role {name}", stages=known)
     joined = psql.step(f"Grant access: {name} {words}", join)
     return replace(plan, stages=(*stages(*steps), *plan.stages, *stages(joined)))

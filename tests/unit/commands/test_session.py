@@ -87,6 +87,7 @@ OTHER_SETTINGS = {
     "node/undo/workspace.py": "turns event triggers off for the unprivileged reader too",
     "node/backup/restore_checks.py": "the user's SQL, as an unprivileged role",
     "commands/dump.py": "parses settings",
+    "commands/second_login.py": "copies an application's settings to its second login",
     "cluster/procedures/diagnostics/top.py": "only advises a setting",
     "messages/causes.py": "only advises a setting",
     "commands/source_inspection.py": "reads the settings of functions",

@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv4Network
 import pytest
 
 from pgha.protocol.lobby_addresses import source_address_for
-from pgha.provision.allow import entries_from_hba
+from pgha.provision.allow import entries_from_hba, omits_second_login
 from pgha.provision.derived import derived_files
 from pgha.settings.allow import read_allow
 from tests.unit.builders import provision_of
@@ -79,3 +79,20 @@ def test_queued_clients_are_forwarded_over_the_unix_socket_if_allow_is_empty():
     assert (
         source_address_for(files_of(PUBLISHED)["pool_hba.conf"], IPv4Address("127.0.0.1")) is None
     )
+
+
+@pytest.mark.parametrize("address", ["192.0.2.1", "100.0.0.1", "10.8.0.1", "10.9.0.1", "10.9.1.7"])
+def test_a_second_login_is_admitted_exactly_where_its_role_is(address):
+    files, client = files_of(f"{PUBLISHED}\nALLOW={NESTED}"), IPv4Address(address)
+    pgpool = files["pool_hba.conf"]
+    handed_on = source_address_for(pgpool, client)
+    for rules, source in (*((files[way], client) for way in HBA_FILES), (pgpool, handed_on)):
+        for role in ("shop", "ann", "other"):
+            assert is_admitted(rules, f"pgha_as_{role}", source) == is_admitted(rules, role, source)
+
+
+def test_rules_of_an_earlier_release_are_recognized_by_the_missing_second_login():
+    rules = files_of(f"{PUBLISHED}\nALLOW={NESTED}")["hba.conf"]
+    earlier = "\n".join(line for line in rules.splitlines() if "pgha_as_" not in line)
+    assert [omits_second_login(each, "shop") for each in (rules, earlier)] == [False, True]
+    assert not omits_second_login(earlier, "other")

@@ -28,6 +28,7 @@ def test_allow_entry_that_covers_the_host_also_admits_its_docker_gateway():
     )
     assert [line.split()[2:4] for line in text.splitlines()] == [
         ['"shop"', GATEWAY],
+        ['"pgha_as_shop"', GATEWAY],
         ["all", GATEWAY],
     ]
     assert admits_every_role(text, GATEWAY)

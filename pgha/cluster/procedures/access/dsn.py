@@ -11,6 +11,7 @@ from pgha.checks.publishing import unresolved_interface_obstacles
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.configuration.certificates import authority_file, ensure_local_ca_file
 from pgha.commands.base import Secret
+from pgha.commands.second_login import second_login_name
 from pgha.messages.advice import Remedy, inv
 from pgha.messages.errors import PghaError, Refused, Usage
 from pgha.settings.dsn import (
@@ -216,6 +217,7 @@ def dsn(
     Raises Usage or Refused.
     """
     found = build_connection_strings(context, user, database, form, options)
+    found = _with_current_login(context, found, on_note)
     _warn_about_omitted_hosts(found.door, form, on_note)
     if on_note is not None:
         for note in found.notes(form):
@@ -239,11 +241,43 @@ def all_forms(
     """
     # The jdbc form needs the hosts' addresses whenever any other form does.
     found = build_connection_strings(context, user, database, "jdbc", options, for_compose=False)
+    found = _with_current_login(context, found, on_note)
     _warn_about_omitted_hosts(found.door, "jdbc", on_note)
     if on_note is not None:
         for note in usage_notes(found.door, "", ""):
             on_note(note)
     return found.forms()
+
+
+def login_for(context: Context, role: str, on_note: NoteCallback | None) -> str:
+    """Return the user name that a role's applications need, which `user.rotate` changes.
+
+    If the primary cannot be asked, that is the role's own name, and a note says so.
+    """
+    if role in (context.settings.postgres_user, context.settings.replication_user):
+        return role
+    from pgha.cluster.procedures.databases.catalog import psql_on_primary, read_catalog
+    from pgha.operations.databases.logins import current_login
+
+    try:
+        login = current_login(read_catalog(context, psql_on_primary(context)), role)
+        note = f"Since user.rotate, applications of {role} log in as {login}." * (login != role)
+    except PghaError:
+        login = role
+        note = (
+            "The primary could not be asked for the user name. After user.rotate, it may be "
+            f"{second_login_name(role)}."
+        )
+    if note and on_note is not None:
+        on_note(note)
+    return login
+
+
+def _with_current_login(
+    context: Context, found: ConnectionStrings, on_note: NoteCallback | None
+) -> ConnectionStrings:
+    login = login_for(context, found.door.user, on_note)
+    return replace(found, door=replace(found.door, user=login))
 
 
 def _warn_about_omitted_hosts(

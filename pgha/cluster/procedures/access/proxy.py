@@ -8,6 +8,7 @@ from pathlib import Path
 
 from pgha.checks.publishing import unresolved_interface_obstacles
 from pgha.cluster.context import Context
+from pgha.cluster.procedures.access.dsn import login_for
 from pgha.cluster.procedures.configuration.certificates import authority_file, ensure_local_ca_file
 from pgha.cluster.procedures.diagnostics.status import status
 from pgha.messages.errors import Refused
@@ -70,6 +71,7 @@ def write_proxy(
     ports = {"primary": address.port, "read": address.read_port}
     ports |= {"pooler": address.pooler_port} if settings.pooler_port else {}
     role, trusted = user or settings.postgres_user, ca_path or str(ca_file.absolute())
+    role = login_for(context, role, notes.append)
     urls = {
         name: ClientEndpoint(
             topology, settings, role, database, authority=trusted, proxy=(address.host, port)

@@ -20,6 +20,7 @@ from pgha.cluster.procedures.databases.dotenv_file import KEY, DotenvFile, passw
 from pgha.cluster.procedures.databases.extensions import plan_extensions
 from pgha.commands import scram
 from pgha.commands.base import Secret
+from pgha.commands.second_login import second_login_name
 from pgha.limits import SQL_S
 from pgha.messages.causes import CORRECT_AND_REPEAT
 from pgha.messages.errors import Failed, PghaError, Refused
@@ -31,6 +32,7 @@ from pgha.operations.databases.create import (
     clear_password_mark_command,
     db_create,
 )
+from pgha.operations.databases.logins import current_login
 from pgha.operations.databases.psql import Psql
 from pgha.operations.execute import Outcome, with_notes
 from pgha.operations.plan import Plan
@@ -104,7 +106,9 @@ def create(
     file = None if write is None else DotenvFile(Path(write))
     has_url = file is None or file.check()
     rewrites = bool(form or options.proxy or options.ca_path or options.fail_fast)
-    kept = password_in(file.url(), wanted.owner, name) if file and rewrites else None
+    logins = (wanted.owner, second_login_name(wanted.owner)) if file and rewrites else ()
+    in_url = {login: password_in(file.url(), login, name) for login in logins if file}
+    kept_login, kept = next(((k, v) for k, v in in_url.items() if v), (None, None))
     form = form or "uri"
     form = URL_OF.get(form, form) if file or form == "env" else form
     # Do everything that can fail before changing anything. A dry run fetches no certificate.
@@ -140,6 +144,8 @@ def create(
         made = CreatedDatabase(name, wanted.owner, None, None, outcome)
         is_new = not dry_run and wanted.sets_password(catalog)
         if found:
+            login = wanted.owner if is_new else kept_login or current_login(catalog, wanted.owner)
+            found = replace(found, door=replace(found.door, user=login))
             delivery = _UrlDelivery(found, form, options, file, rewrites, in_file, others)
             made = _deliver_url(context, made, delivery, wanted.password if is_new else None, kept)
         if tell is not None:
@@ -203,7 +209,8 @@ def _deliver_url(
     has_ca = strings.verifies(form) and not strings.ca_error
     authority = ensure_local_ca_file(context) if has_ca else None
     known = {KEY: made.name, **rails8_databases(made.name)}
-    urls = file.with_password(made.owner, known, new_password) if new_password else {}
+    logins = made.owner, second_login_name(made.owner)
+    urls = file.with_login(logins, known, made.owner, new_password) if new_password else {}
     own, is_plain = urls.pop(KEY, None), delivery.options == UrlOptions()
     described: ConnectionStrings | None = strings
     if not password or (own and not delivery.rewrites and is_plain):
@@ -244,7 +251,7 @@ def _with_placeholder_url(
 ) -> CreatedDatabase:
     """Add the URL as a hint only, since scripts take anything on stdout for a working URL."""
     text = Verbatim(found.forms(Secret("PASSWORD"))[form])
-    heading = f"Put the password of {result.owner} in place of PASSWORD:"
+    heading = f"Put the password of {found.door.user} in place of PASSWORD:"
     return replace(result, hints=(heading, text, *found.notes(form)))
 
 

@@ -7,7 +7,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -73,16 +73,37 @@ def _remove_duplicate_line(text: str, key: str) -> str:
     return re.sub(rf"\r?\n{re.escape(_DUPLICATE_LINE_COMMENT)}\r?\n{key}=[^\r\n]*", "", text)
 
 
-def password_in(url: Secret, user: str, database: str) -> Secret | None:
-    """Return the URL's password if the URL is for this role and database, or else None."""
+def _parse_login(url: Secret) -> tuple[str, str, str]:
+    """Return a URL's user name, password and database; each is "" if it is missing."""
     try:
         parts = urlsplit(url.reveal().removeprefix("jdbc:"))
     except ValueError:
-        return None
+        return "", "", ""
     login = {"user": unquote(parts.username or ""), "password": unquote(parts.password or "")}
     login |= parse_qsl(parts.query)
-    matches = (login["user"], unquote(parts.path)) == (user, f"/{database}")
-    return Secret(login["password"]) if matches and login["password"] else None
+    return login["user"], login["password"], unquote(parts.path).removeprefix("/")
+
+
+def password_in(url: Secret, user: str, database: str) -> Secret | None:
+    """Return the URL's password if the URL is for this role and database, or else None."""
+    name, password, named = _parse_login(url)
+    return Secret(password) if (name, named) == (user, database) and password else None
+
+
+def database_in(url: Secret, users: Collection[str]) -> str | None:
+    """Return the URL's database if the URL has the password of one of `users`, or else None."""
+    name, password, database = _parse_login(url)
+    return database if name in users and password else None
+
+
+def _replace_login(url: str, user: str, password: str) -> str:
+    """Replace a URL's user name and password, before the `@` or in the query."""
+    name = quote(user, safe="")
+    if found := re.match(r"([^/]*//)([^/?]*)@", url):
+        login = f"{name}:{password}" if ":" in found[2] else name
+        url = f"{found[1]}{login}@{url[found.end() :]}"
+    url = re.sub(r"(?<=[?&]user=)[^&]*", name, url)
+    return re.sub(r"(?<=[?&]password=)[^&]*", password, url)
 
 
 @dataclass(frozen=True)
@@ -107,22 +128,19 @@ class DotenvFile:
         bindings = parse_stream(io.StringIO(self._text().removeprefix(_BOM), newline=""))
         return Secret({each.key: each.value for each in bindings}.get(key) or "")
 
-    def with_password(
-        self, user: str, databases: Mapping[str, str], new: Secret
+    def with_login(
+        self, old: Collection[str], databases: Mapping[str, str], user: str, password: Secret
     ) -> dict[str, Secret]:
-        """Return the file's URLs that log in as `user`, with only the password replaced by `new`.
+        """Return the file's URLs that log in as one of `old`, with only their login replaced.
 
         databases: maps each variable to examine to the database that its URL must name.
+        password: it must need no escaping in a URL.
         """
-        found = dict[str, Secret]()
-        for key, database in databases.items():
-            url = self.url(key)
-            if old := password_in(url, user, database):
-                spellings = "|".join(map(re.escape, (quote(old.reveal(), safe=""), old.reveal())))
-                place = rf"(?<=:)(?:{spellings})(?=@)|(?<=password=)(?:{spellings})(?=&|$)"
-                text, count = re.subn(place, new.reveal(), url.reveal(), count=1)
-                found |= {key: Secret(text)} if count else {}
-        return found
+        return {
+            key: Secret(_replace_login(self.url(key).reveal(), user, password.reveal()))
+            for key, database in databases.items()
+            if database_in(self.url(key), old) == database
+        }
 
     def set(self, url: Secret, others: Mapping[str, Secret] = MappingProxyType({})) -> None:
         """Set DATABASE_URL by replacing the file atomically.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
@@ -12,7 +13,10 @@ from pgha.commands.base import Secret, secret
 from pgha.commands.postgres import quote_literal
 from pgha.messages.errors import Refused, Usage
 from pgha.operations import policies, users
+from pgha.operations.databases import rotate
 from pgha.operations.databases.catalog import TEMPLATES, Right, check_name
+from pgha.operations.databases.logins import check_not_reserved
+from pgha.operations.databases.psql import Psql
 from pgha.operations.databases.rights import user_with_rights
 from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
@@ -33,6 +37,7 @@ def create_role(
 ) -> Outcome:
     """Create a login role, and grant it read or write access to the given databases."""
     given = secret(password)
+    check_not_reserved(name)
     plain = users.user_create(context.settings, name, given)
     rights = {
         database: right
@@ -45,12 +50,11 @@ def create_role(
     def with_rights(state: ClusterState) -> Plan:
         psql = psql_on_primary(context, state)
         catalog = read_catalog(context, psql)
-        query = f"SELECT rolpassword FROM pg_authid WHERE rolname = {quote_literal(name)}"
+        logins = (name, second.name) if (second := catalog.second_login(name)) else (name,)
         # A dry run does not prompt for a password, so there is none to check.
-        fits = name in catalog.roles and (
-            dry_run or scram.matches_verifier(query_value(context, psql, query), given.reveal())
-        )
-        return user_with_rights(name, given, rights, psql, catalog, state, has_password=fits)
+        fitting = logins if dry_run else _unchanged(context, psql, dict.fromkeys(logins, given))
+        login = next(iter(fitting), None) if name in catalog.roles else None
+        return user_with_rights(name, given, rights, psql, catalog, state, login=login)
 
     plan = with_rights if rights else plain
     return context.changing.change(policies.USER_CREATE, plan, dry_run=dry_run, hold=False)
@@ -59,7 +63,7 @@ def create_role(
 def set_password(context: Context, name: str, password: Secret | str, *, dry_run: bool) -> Outcome:
     """Change a role's password."""
     plain = users.user_password(context.settings, name, secret(password))
-    plan = _noting_expiry(context, plain, (name,))
+    plan = _replacing_passwords(context, plain, {name: secret(password)})
     return context.changing.change(policies.USER_PASSWORD, plan, dry_run=dry_run, hold=False)
 
 
@@ -67,32 +71,55 @@ def set_passwords(
     context: Context, passwords: Mapping[str, Secret | str], *, dry_run: bool
 ) -> Outcome:
     """Change the passwords of several roles at once."""
-    plain = users.user_passwords(context.settings, {n: secret(p) for n, p in passwords.items()})
-    plan = _noting_expiry(context, plain, tuple(passwords))
+    given = {name: secret(password) for name, password in passwords.items()}
+    plan = _replacing_passwords(context, users.user_passwords(context.settings, given), given)
     return context.changing.change(policies.USER_PASSWORDS, plan, dry_run=dry_run, hold=False)
 
 
-def _noting_expiry(
-    context: Context, plain: users.Operation, names: Sequence[str]
+def _replacing_passwords(
+    context: Context, plain: users.Operation, passwords: Mapping[str, Secret]
 ) -> users.Operation:
-    """Add a note for each expired role. Its expiry stays, since it may be meant as a lockout."""
+    """Extend a change of passwords to the roles' second logins, and note each expired role.
+
+    An expiry stays, since it may be meant as a lockout.
+    """
 
     def operation(state: ClusterState) -> Plan:
-        plan, roles = plain(state), read_catalog(context, psql_on_primary(context, state)).roles
+        plan, psql = plain(state), psql_on_primary(context, state)
+        catalog = read_catalog(context, psql)
         notes = (
             f"The role {name} still cannot log in, because its VALID UNTIL has passed. "
             f"To remove that limit: {remove_expiry_command(name)}"
-            for name in names
-            if name in roles and roles[name].expired
+            for name in passwords
+            if name in catalog.roles and catalog.roles[name].expired
         )
-        return replace(plan, notes=(*plan.notes, *notes))
+        plan = replace(plan, notes=(*plan.notes, *notes))
+        unchanged = _unchanged(context, psql, passwords)
+        return rotate.with_replacement(plan, passwords.keys(), unchanged, catalog, psql, state)
 
     return operation
 
 
+def _unchanged(context: Context, psql: Psql, passwords: Mapping[str, Secret]) -> list[str]:
+    """Return the roles that already have these passwords."""
+    names = ", ".join(map(quote_literal, passwords))
+    # A role chooses its own verifier, and could make the comparison take hours.
+    query = f"""SELECT json_object_agg(rolname, rolpassword) FROM pg_authid
+WHERE rolname = ANY (ARRAY[{names}]::text[]) AND rolpassword ~ '^SCRAM-SHA-256[$][0-9]{{1,6}}:'"""
+    stored = json.loads(query_value(context, psql, query) or "{}")
+    return [
+        n for n, p in passwords.items() if scram.matches_verifier(stored.get(n, ""), p.reveal())
+    ]
+
+
 def delete_role(context: Context, name: str, *, dry_run: bool) -> Outcome:
-    """Drop a role."""
-    plan = users.user_delete(context.settings, name)
+    """Drop a role, and its second login."""
+    plain = users.user_delete(context.settings, name)
+
+    def plan(state: ClusterState) -> Plan:
+        planned, psql = plain(state), psql_on_primary(context, state)
+        return rotate.with_deletion(planned, name, read_catalog(context, psql), psql, state)
+
     return context.changing.change(policies.USER_DELETE, plan, dry_run=dry_run, hold=False)
 
 

@@ -8,9 +8,11 @@ import subprocess
 import pytest
 from dotenv import dotenv_values
 
-from pgha import Cluster, Refused, Secret
+from pgha import Refused, Secret
 from pgha.cluster.procedures.databases.dotenv_file import DotenvFile, password_in, with_url
 from pgha.settings import parse
+from pgha.settings.dsn import ClientEndpoint
+from pgha.settings.topology import topology
 
 
 @pytest.mark.parametrize(
@@ -28,7 +30,8 @@ def test_setting_the_url_leaves_the_rest_of_the_file_unchanged(before, after):
 
 def test_dotenv_and_a_shell_read_the_same_url_back(tmp_path):
     odd, file = "a'b\" ${HOME} `x` #é\\", tmp_path / ".env"
-    url = Cluster(parse("", source="t", environ={})).dsn(user=odd, database=odd)
+    settings = parse("", source="t", environ={})
+    url = ClientEndpoint(topology(settings), settings, odd, odd).uri()
     DotenvFile(file).set(Secret(url))
     words = ("sh", "-c", '. "$1"; printf %s "$DATABASE_URL"', "sh", file)
     assert dotenv_values(file)["DATABASE_URL"] == subprocess.check_output(words, text=True) == url
@@ -85,3 +88,20 @@ def test_variable_after_a_byte_order_mark_is_read_and_replaced(tmp_path):
     assert file.url().reveal() == "old"
     file.set(Secret("new"))
     assert file.path.read_text() == "\ufeffDATABASE_URL=new\n"
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "postgresql://{}:{}@db:5432,db2:5432/shop?application_name=shop",
+        "postgresql+psycopg://{}:{}@/shop?host=db:5432",
+        "jdbc:postgresql://db:5432/shop?user={}&password={}&sslrootcert=/a@b",
+        "postgresql://{}@db/shop?password={}",
+    ],
+)
+def test_a_new_login_replaces_only_the_user_name_and_the_password(tmp_path, form):
+    file = DotenvFile(tmp_path / ".env")
+    file.set(Secret(form.format("shop", "o%40ld")), {"OTHER": Secret(form.format("blog", "x"))})
+    known = {"DATABASE_URL": "shop", "OTHER": "shop"}
+    found = file.with_login(["shop"], known, "a b", Secret("123"))
+    assert found == {"DATABASE_URL": Secret(form.format("a%20b", "123"))}
