@@ -10,13 +10,16 @@ import signal
 import subprocess
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from urllib.parse import unquote, urlsplit
 
 import pytest
 
 from pgha import Cluster
 from pgha.cluster.procedures.databases.rotate import read_password_ages
+from pgha.cluster.procedures.migration.move import _roles_without_password
 from pgha.commands.second_login import second_login_name
+from pgha.protocol import paths
 from pgha.settings.allow import quote_role
 from pgha.waiting import wait_until
 from tests.client.client import docker
@@ -293,6 +296,45 @@ def test_all_takes_odd_names_and_resumes_and_other_commands_remove_the_second_lo
     for login in logins.values():
         site.assert_rejected(login)
     assert site.value("SELECT count(*) FROM pg_roles WHERE rolname ~ '^pgha_as'") == "0"
+
+
+def test_rules_of_an_earlier_release_are_refused_until_apply(site):
+    node = site.cluster.container("node-1")
+    docker("exec", "-u", "postgres", node, "sed", "-i", "/pgha_as/d", str(paths.CLIENTS_HBA))
+    assert " apply" in site.rotate("shop", check=3)["next"]
+    site.cluster.inv("apply", "--yes")
+    assert site.rotate("shop", "--dry-run")["steps"]
+
+
+def test_attributes_and_a_default_role_carry_over(site):
+    site.sql(
+        """CREATE ROLE etl LOGIN PASSWORD 'x' CREATEDB BYPASSRLS REPLICATION IN ROLE shop;
+        CREATE ROLE boss LOGIN PASSWORD 'x' SUPERUSER VALID UNTIL '2999-01-01';
+        CREATE ROLE deploy LOGIN PASSWORD 'x' IN ROLE shop; ALTER ROLE deploy SET role = shop;
+        CREATE ROLE base; GRANT base TO etl; CREATE DATABASE other;
+        ALTER DATABASE other SET role = base"""
+    )
+    said = site.cluster.inv("user.rotate", "etl", "boss", "deploy")
+    print(said.stderr)
+    lines = said.stdout.split()
+    etl, boss, deploy = (login_in(url.partition("=")[2]) for url in lines[2::3])
+    assert lines[1::3] == ["etl", "boss", "deploy"]
+
+    def run(login, *statements):
+        return site.run(login, *statements, at=["proxy"])["proxy"]
+
+    assert run(etl, "CREATE DATABASE scratch", "SELECT count(*) FROM shop.secrets") == "2"
+    assert run(etl, "\\connect other", "SELECT current_user") == "base"
+    assert run(etl, "\\connect -reuse-previous=on replication=database", "SELECT user") == "etl"
+    assert run(boss, "SELECT user, count(*) > 0 FROM pg_authid") == "boss|t"
+    assert run(deploy, "SELECT current_user") == "shop"
+    expiry = "SELECT extract(year FROM rolvaliduntil) FROM pg_roles WHERE rolname = 'pgha_as_boss'"
+    assert site.value(expiry) == "2999"
+    print(site.cluster.inv("user.rotate", "--all", "--finish").stderr)
+    assert not any(each.login_differs or each.rotating for each in site.ages().values())
+    with Cluster.load(str(site.cluster.env), environ={}) as opened:
+        move = SimpleNamespace(databases=[SimpleNamespace(name="shop")])
+        assert _roles_without_password(opened._context, move) == []
 
 
 def test_with_a_node_down_a_rotation_starts_but_stays_unfinished(site):

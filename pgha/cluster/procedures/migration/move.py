@@ -17,6 +17,7 @@ from pgha.cluster.procedures.migration.source_server import (
     look_from_container,
 )
 from pgha.commands.base import Secret
+from pgha.commands.second_login import MARK as SECOND_LOGIN_MARK
 from pgha.commands.selection import MOVE, Selection
 from pgha.commands.source import parse_source
 from pgha.limits import DATABASE_S
@@ -34,8 +35,12 @@ from pgha.protocol.move import Move, Phase
 from pgha.status.source_server import followed_source_server
 from pgha.status.state import ClusterState
 
-_WITHOUT_PASSWORD = """SELECT rolname FROM pg_authid r
+# After `user.rotate` on the source, a role's password may be its second login's.
+_WITHOUT_PASSWORD = f"""SELECT rolname FROM pg_authid r
 WHERE rolcanlogin AND NOT rolsuper AND rolpassword ~ '^SCRAM' IS NOT TRUE
+ AND NOT EXISTS (SELECT FROM pg_auth_members JOIN pg_authid m ON m.oid = member WHERE roleid = r.oid
+  AND starts_with(shobj_description(m.oid, 'pg_authid'), '{SECOND_LOGIN_MARK}')
+  AND m.rolpassword ~ '^SCRAM')
  AND EXISTS (SELECT FROM pg_database d
   WHERE datname = ANY (%s) AND has_database_privilege(r.oid, d.oid, 'CONNECT')) ORDER BY 1"""
 
