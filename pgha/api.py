@@ -51,6 +51,8 @@ from pgha.operations.execute import StepDone as StepDone
 from pgha.operations.plan import Plan as Plan
 from pgha.operations.plan import Step as Step
 from pgha.operations.restore.staging import Origin as Origin
+from pgha.operations.rotate.result import OldSecret as OldSecret
+from pgha.operations.rotate.result import Rotation as Rotation
 from pgha.operations.update.result import PackageChange as PackageChange
 from pgha.operations.update.result import Update as Update
 from pgha.operations.update.result import UpdateReverted as UpdateReverted

@@ -16,7 +16,7 @@ from tests.suite import durations
 
 # The fixtures that extend the shared lab, and then the files on its cluster.
 # The first expects no earlier failover, and the last replaces a host.
-_FILES = "monitoring sessions outside host_faults drill update reboot neighbours local_proxy"
+_FILES = "monitoring sessions outside host_faults drill update reboot neighbours rotate local_proxy"
 LAB_STAGES = ("lab", "four", "production", *(f"tests/lab/test_{n}.py" for n in _FILES.split()))
 
 

@@ -63,6 +63,7 @@ from pgha.status.document import Status
 from pgha.status.drains import without_drained
 from pgha.status.notices import all_notices
 from pgha.status.problems import image_problems
+from pgha.status.rotation import unfinished_rotation_problems
 from pgha.status.state import ClusterState, ContainerStatus, NodeState
 from pgha.status.updates import unfinished_update_problems, update_remedy
 from pgha.waiting import at_once
@@ -122,6 +123,7 @@ def collect_facts(
         news=(
             *all_notices(state),
             *unfinished_update_problems(state),
+            *unfinished_rotation_problems(state),
             *check_vulnerabilities(reach, state),
             *check_image_age(reach, state),
         ),

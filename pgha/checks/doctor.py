@@ -304,7 +304,7 @@ def _check_keys(facts: Facts, name: str, node_files: NodeFileDigests) -> Iterato
     days = int((facts.now_s - min(written)) // DAY_S)
     message = f"The oldest of the node's SSH, agent and Pgpool-II keys is {days} days old."
     if days > KEY_WARNING_DAYS:
-        yield warning("keys", name, message, "Plan to rotate it (docs/reference/doctor.md).")
+        yield warning("keys", name, message, inv("rotate"))
     else:
         yield fine("keys", name, message)
 

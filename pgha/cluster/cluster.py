@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from pgha.operations.drill.result import Drill
     from pgha.operations.execute import Listener, Outcome
     from pgha.operations.restore.staging import Origin
+    from pgha.operations.rotate.result import Rotation
     from pgha.operations.update.result import Update
     from pgha.protocol.undo import Changes
     from pgha.settings.topology import Topology
@@ -88,7 +89,7 @@ class Cluster:
         server: ServerSettings = NO_SERVER_SETTINGS,
     ) -> None:
         self._context = Context(settings, source, server, listener, observer, ask, by)
-        self.settings, self.source = settings, source
+        self.source = source
         self._warn: Callable[[str], None] = listener.said if listener else warnings.warn
         self._context.changing.after_success = self._tidy_up
 
@@ -101,6 +102,15 @@ class Cluster:
             from pgha.cluster.procedures.drill.database import remove_leftovers
 
             remove_leftovers(self._context, self._context.listener.said)
+
+    @property
+    def settings(self) -> Settings:
+        """The cluster's settings, with the passwords that `rotate` or `passwords` has written."""
+        return self._context.settings
+
+    @settings.setter
+    def settings(self, settings: Settings) -> None:
+        self._context.settings = settings
 
     @property
     def topology(self) -> Topology:
@@ -1948,9 +1958,43 @@ class Cluster:
         environment overrides a password; nothing is changed then. Raises Locked if another command
         is changing the cluster, and Failed if a step fails.
         """
-        from pgha.cluster.procedures.databases.users import renew_cluster_passwords
+        from pgha.cluster.procedures.rotate.passwords import renew_cluster_passwords
 
         return renew_cluster_passwords(self._context, dry_run=dry_run)
+
+    def rotate(self, *, dry_run: bool = False, confirm: Confirm | None = None) -> Rotation:
+        """Replace every secret that pgha has made and that no application holds.
+
+        The new passwords are written to the env file, and this object uses them from then on.
+
+        dry_run: return the plan without changing anything.
+        confirm: called with the plan if clients use the superuser's password, or if others share
+            the Swarm. It must return True; None declines.
+
+        Raises Usage if no env file is in use. Raises Refused if a node, proxy or Swarm host is
+        down, or if a password manager still has an old password. Raises Locked if another command
+        is changing the cluster, and Failed if a step fails or an old secret still works.
+        """
+        from pgha.cluster.procedures.rotate.rotate import rotate
+
+        return rotate(self._context, dry_run=dry_run, confirm=confirm)
+
+    def rotate_ca(
+        self, *, finish: bool = False, dry_run: bool = False, confirm: Confirm | None = None
+    ) -> Rotation:
+        """Add a new root to `authority_file` and to the nodes, or finish the change to that CA.
+
+        finish: give the nodes certificates from the new CA, and drop the old root.
+        dry_run: return the plan without changing anything.
+        confirm: called with the plan of `finish`, which locks out clients without the new root. It
+            must return True; None declines.
+
+        Raises Usage if no env file is in use, Refused if a node is down or the CA is not pgha's,
+        Locked if another command is changing the cluster, and Failed if a step fails.
+        """
+        from pgha.cluster.procedures.rotate.authority import rotate_authority
+
+        return rotate_authority(self._context, finish=finish, dry_run=dry_run, confirm=confirm)
 
     def sql(
         self,

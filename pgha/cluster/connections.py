@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from pgha.cluster.world import RealWorld
     from pgha.hosts.host import Host, Observer
     from pgha.hosts.reach import Reach
+    from pgha.hosts.ssh.machines import Machine
     from pgha.provision.container import Provision
     from pgha.status.state import ClusterState, NodeState
 
@@ -124,16 +125,20 @@ class ClusterAccess:
         """Return a node's host by its name, or an application host by its SSH destination."""
         from pgha.hosts.host import null_observer
         from pgha.hosts.ssh.connect import host_of
-        from pgha.hosts.ssh.machines import machine_for_host
 
         if node := next((n.name for n in self.topology.nodes if n.host == name), None):
             return self.reach.host(node)
         if name not in self._other_hosts:
-            way = parse_destination(name)
-            machine = replace(machine_for_host(self.settings, way.host), destination=way)
             observer = self._observer or null_observer
-            self._other_hosts[name] = host_of(machine, observer, self.credentials)
+            self._other_hosts[name] = host_of(self.machine(name), observer, self.credentials)
         return self._other_hosts[name]
+
+    def machine(self, destination: str) -> Machine:
+        """Return how to reach an application host."""
+        from pgha.hosts.ssh.machines import machine_for_host
+
+        way = parse_destination(destination)
+        return replace(machine_for_host(self.settings, way.host), destination=way)
 
     @property
     def world(self) -> RealWorld:

@@ -64,6 +64,11 @@ class Context:
         self.access.resolve_published_addresses()
         return self.access.provision
 
+    def adopt_passwords(self, settings: Settings) -> None:
+        """Continue with settings that differ from the present ones only in their passwords."""
+        self.settings = self.access.settings = settings
+        self.access.provision = replace(self.access.provision, settings=settings)
+
     def beside(self, settings: Settings, source: Source) -> Context:
         """Return another cluster's context, with this one's PostgreSQL settings and listeners."""
         server = replace(self.access.provision.server, restore_checks=())

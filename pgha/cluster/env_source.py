@@ -217,9 +217,17 @@ class Source:
                     unchanged=True,
                 )
         values = {name: new() for name in names}
+        return self.settings_with(values), values
+
+    def settings_with(self, values: Mapping[str, str]) -> Settings:
+        """Return the settings that the file would yield with some variables changed.
+
+        values: the new values, by variable name.
+        Raises Usage if the resulting settings are invalid.
+        """
         # Parse the whole edited file, because other lines may refer to these variables.
         text = decode_text(set_variables(self.path.read_bytes(), values))
-        return parse(text, source=self.shown, environ=self.environ), values
+        return parse(text, source=self.shown, environ=self.environ)
 
     def told(self, values: Mapping[str, str], *, dry_run: bool) -> str:
         """Return a sentence that describes what `write` does with these values.
@@ -227,7 +235,7 @@ class Source:
         values: the new passwords, by variable name.
         dry_run: word the sentence as what would happen.
         """
-        file = _display_path(self.own)
+        file = display_path(self.own)
         if not values:
             return f"{file} is unchanged: it has no default passwords to replace."
         verb = "would get" if dry_run else "has"
@@ -256,11 +264,11 @@ def password_exposure_problems(settings: Settings, source: Source | None) -> Ite
         yield Problem("default-passwords", None, public, inv("passwords"))
     if source is not None and source.open_to_others:
         message = f"{source.shown} contains passwords and is readable by other local users."
-        remedy = f"chmod 600 {shlex.quote(_display_path(source.path))}"
+        remedy = f"chmod 600 {shlex.quote(display_path(source.path))}"
         yield Problem("env-file-open", None, message, remedy)
 
 
-def _display_path(path: Path) -> str:
+def display_path(path: Path) -> str:
     """Return the path as a user would type it in the current directory."""
     relative = os.path.relpath(path)
     return os.path.abspath(path) if relative.startswith("..") else relative

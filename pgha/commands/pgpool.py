@@ -9,7 +9,7 @@ import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import PurePosixPath
+from pathlib import PurePath, PurePosixPath
 
 from pgha.commands.base import Command, Secret
 from pgha.commands.scram import prepare_password
@@ -140,7 +140,7 @@ def detach_node(index: int, user: str, port: int = PCP_PORT) -> Command:
     return _pcp_command("pcp_detach_node", user, port, "-n", str(index))
 
 
-def encrypt_passwords(*passwords: Secret) -> Command:
+def encrypt_passwords(*passwords: Secret, key: PurePath = KEY_FILE) -> Command:
     """Encrypt passwords with pg_enc; `parse_encrypted` parses the output.
 
     pg_enc reads "name:password" lines from a file, here its standard input, because its prompt
@@ -149,7 +149,7 @@ def encrypt_passwords(*passwords: Secret) -> Command:
     """
     lines = b"".join(b"x:" + prepare_password(password.reveal()) + b"\n" for password in passwords)
     return Command(
-        ("pg_enc", "-k", str(KEY_FILE), "-i", "/dev/stdin"),
+        ("pg_enc", "-k", str(key), "-i", "/dev/stdin"),
         stdin=Secret(lines.decode()),
         user="postgres",
     )

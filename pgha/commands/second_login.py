@@ -14,19 +14,16 @@ from pgha.commands.postgres import quote_literal
 PREFIX = "pgha_as_"
 # The comment on a second login begins with this. The rest is the state of the rotation.
 MARK = "pgha: second login, "
-# The role's setting that records when its password was last replaced. Unlike a comment, it cannot
-# overwrite anything of the user's.
-REPLACED_AT = "pgha_rotation.replaced_at"
 
 # In these fragments, `o` is the role's row of pg_authid, and `r` is its second login's.
 # PostgreSQL checks these attributes before it applies `role`. The others follow the current role.
 _EXPIRY = "coalesce({0}.rolvaliduntil, 'infinity')"
 _ATTRIBUTES = "{0}.rolcanlogin, {0}.rolsuper, {0}.rolreplication, {0}.rolconnlimit, " + _EXPIRY
 # The role's settings, with `role` as it takes effect for the role: its own, or else the database's.
-_WANTED_SETTINGS = f"""SELECT setdatabase, CASE WHEN c = 'role=none' THEN 'role=' || o.rolname
+_WANTED_SETTINGS = """SELECT setdatabase, CASE WHEN c = 'role=none' THEN 'role=' || o.rolname
   ELSE c END COLLATE "C" AS c FROM (
  SELECT setdatabase, c FROM pg_db_role_setting, unnest(setconfig) c
-  WHERE setrole = o.oid AND NOT starts_with(c, '{REPLACED_AT}=')
+  WHERE setrole = o.oid
  UNION ALL SELECT * FROM (SELECT 0::oid AS db, 'role=none' AS c
   UNION ALL SELECT setdatabase, c FROM pg_db_role_setting, unnest(setconfig) c
    WHERE setrole = 0 AND setdatabase <> 0 AND starts_with(c, 'role=') AND pg_has_role(o.oid,

@@ -159,3 +159,36 @@ def overlay_create(
             name,
         )
     )
+
+
+def authority() -> Command:
+    """Print the Swarm's CA, for `parse_authority`.
+
+    Needs a manager.
+    """
+    return Command(("docker", "info", "--format", "{{json .Swarm.Cluster}}"))
+
+
+def rotate_authority() -> Command:
+    """Begin to replace the Swarm's CA. The managers finish that by themselves.
+
+    Needs a manager.
+    """
+    return Command(("docker", "swarm", "ca", "--rotate", "--detach"))
+
+
+def service_names() -> Command:
+    """List the Swarm's services, one per line.
+
+    Needs a manager.
+    """
+    return Command(("docker", "service", "ls", "--format", "{{.Name}}"))
+
+
+def network_labels(key: str) -> Command:
+    """List one label of each overlay network, one per line.
+
+    Needs a manager.
+    """
+    form = f'{{{{.Label "{key}"}}}}'
+    return Command(("docker", "network", "ls", "--filter", "driver=overlay", "--format", form))

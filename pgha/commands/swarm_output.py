@@ -127,3 +127,38 @@ def with_details(nodes: tuple[SwarmNode, ...], text: str) -> tuple[SwarmNode, ..
         replace(n, address=addresses.get(n.id, ""), labels=tuple(labels.get(n.id, ())))
         for n in nodes
     )
+
+
+@dataclass(frozen=True)
+class SwarmAuthority:
+    """A Swarm's CA.
+
+    root: its certificate, as PEM. During a rotation it is still the old one.
+    autolocks: the managers need a key to start.
+    """
+
+    root: str
+    is_rotating: bool = False
+    is_external: bool = False
+    autolocks: bool = False
+
+
+def parse_authority(text: str) -> SwarmAuthority:
+    """Parse the output of `swarm.authority`, which is `null` while the Swarm has no leader."""
+    cluster = next(iter(parse_json_lines(text.replace("null", "{}", text.startswith("null")))), {})
+    spec = get_object(cluster, "Spec")
+    return SwarmAuthority(
+        get_text(get_object(cluster, "TLSInfo"), "TrustRoot"),
+        get_bool(cluster, "RootRotationInProgress"),
+        bool(get_object(spec, "CAConfig").get("ExternalCAs")),
+        get_bool(get_object(spec, "EncryptionConfig"), "AutoLockManagers"),
+    )
+
+
+def parse_trust_roots(text: str) -> dict[str, str]:
+    """Parse the output of `swarm.inspect` into the root that each host trusts, by its name."""
+    described = (get_object(node, "Description") for node in parse_json_lines(text))
+    return {
+        get_text(each, "Hostname"): get_text(get_object(each, "TLSInfo"), "TrustRoot")
+        for each in described
+    }

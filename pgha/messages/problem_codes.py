@@ -860,6 +860,20 @@ _BY_SECTION = {
             "The same `pgha update` again",
         ),
     ),
+    "guides/secrets.md#if-it-is-interrupted": (
+        ProblemCode(
+            "rotation-unfinished",
+            UNMONITORED,
+            "A rotation of secrets is running, or was interrupted.",
+            "`pgha rotate`",
+        ),
+        ProblemCode(
+            "ca-changing",
+            UNMONITORED,
+            "The first step of a change of the CA is done, and the second is not.",
+            "Give clients the new CA file, then `pgha rotate --ca --finish`",
+        ),
+    ),
     "guides/updates.md#when-to-update": (
         ProblemCode(
             "image-old",

@@ -23,7 +23,7 @@ from pgha.protocol.report import read_json, to_json
 _NAMES = {
     paths.CONFIG.parent: "pgpool.conf pool_hba.conf pcp.conf pcppass pgpoolkey pool_passwd",
     paths.CONFIG: "node.json agent.key monitor.json pgbackrest.conf backup_login postgresql.conf "
-    "pgbackrest-2.conf backup_login-2 variables.json "
+    "pgbackrest-2.conf backup_login-2 variables.json agent.accepted ca.next.key rotation.json "
     "settings.conf pg_hba.conf clients_hba.conf pg_ident.conf pgpass ca.crt ca.key node.pem",
     paths.POOLER: "pgbouncer.ini hba.conf ca.crt",
     paths.CONFIG_COPY.parent: "sshd_config ssh_host_ed25519_key ssh_host_ed25519_key.pub",

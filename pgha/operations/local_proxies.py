@@ -98,7 +98,7 @@ class Proxies:
             return False
         ours = {each.certificate for each in self._states(GATEWAY)}
         theirs = {each.certificate for each in state.config.nodes} - {""}
-        return bool(theirs) and not theirs & ours
+        return bool(theirs) and not any(own in pinned for own in ours for pinned in theirs)
 
     def _states(self, kind: str) -> list[ProxyState]:
         return [host.states[kind] for host in self.found if kind in host.states]
@@ -208,7 +208,8 @@ class Proxies:
         peers = {each.name: each for each in last.nodes if each.certificate}
         for host in (each for each in self.hosts if GATEWAY in each.states):
             address, port, _ = host.containers[GATEWAY].labels[PROXY_LABEL].split()[1].split(":")
-            peers[host.name] = Peer(host.name, address, int(port), host.states[GATEWAY].certificate)
+            pinned = host.states[GATEWAY].certificate + host.states[GATEWAY].next_certificate
+            peers[host.name] = Peer(host.name, address, int(port), pinned)
         nodes = tuple(peers[n.name] for n in self.provision.topology.data_nodes if n.name in peers)
         wanted = replace(local_proxy.proxy_config(self.provision, nodes), serial=last.serial)
         return wanted if wanted == last else replace(wanted, serial=last.serial + 1)
@@ -217,10 +218,14 @@ class Proxies:
     def _clients(self) -> tuple[Peer, ...]:
         """The hosts that the gateways admit. An unreachable one keeps its access."""
         names = {h.name for h in self.found if h.use is Use.APPLICATION or not self.may_interrupt}
-        peers = {p.name: p for each in self._states(GATEWAY) for p in each.config.clients}
+        # A host has two entries while its key changes.
+        peers = dict[str, list[Peer]]()
+        for admitted in (each.config.clients for each in self._states(GATEWAY)):
+            peers |= {p.name: [q for q in admitted if q.name == p.name] for p in admitted}
         for host in (h for h in self.hosts if h.use is Use.APPLICATION and PROXY in h.states):
-            peers[host.name] = Peer(host.name, certificate=host.states[PROXY].certificate)
-        return tuple(peers[name] for name in sorted(names & set(peers)))
+            own = host.states[PROXY].certificate, host.states[PROXY].next_certificate
+            peers[host.name] = [Peer(host.name, certificate=each) for each in own if each]
+        return tuple(each for name in sorted(names & set(peers)) for each in peers[name])
 
     def warning(self) -> str:
         """Return what must be confirmed, or ""."""

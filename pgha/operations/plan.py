@@ -241,6 +241,11 @@ def unchecked_step(title: str, node: str, action: Action) -> Step:
     return Step(title, node, always_true(), action, always_true())
 
 
+def part_step(title: str, state: ClusterState) -> Step:
+    """Return a step that stands for a part of a long command, which is planned when it begins."""
+    return unchecked_step(title, state.topology.home, Run(()))
+
+
 def step_on_running_node(
     title: str, node: str, action: Action, ensures: Condition | None = None
 ) -> Step:

@@ -69,6 +69,7 @@ APPLY = Policy("apply", _ON_ALL_NODES)
 REVERT_EDITS = Policy("apply", _USUAL - {Check.SAME_MEMBERS})
 RESTART = Policy("restart", _ON_ALL_NODES)
 PASSWORDS = Policy("passwords", _ON_ALL_NODES)
+ROTATE = Policy("rotate", _ON_ALL_NODES)
 UPDATE = Policy("update", _ON_ALL_NODES)
 
 BACKUP = Policy("backup")

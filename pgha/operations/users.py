@@ -8,13 +8,15 @@ interrupted run, and so that no mistake harms an existing role. Does no I/O.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
+from pgha.history.sentences import join_names
 from pgha.limits import SQL_S
 from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
+from pgha.operations import own_passwords
 from pgha.operations.conditions import is_serving
 from pgha.operations.plan import Plan, Run, Stage, Step, Verb, stages, step_on_running_node, verb
 from pgha.operations.poolers import wait_for_login_steps
@@ -141,17 +143,20 @@ def _runs_version_0_1(node: NodeState) -> bool:
     return node.report is not None and node.report.wal_keep_max_bytes is None
 
 
-def cluster_passwords(settings: Settings) -> Operation:
-    """Return the planner that applies the superuser, replication and PCP passwords.
+def cluster_passwords(
+    settings: Settings, variables: Sequence[str] = own_passwords.VARIABLES
+) -> Operation:
+    """Return the planner that applies these of the superuser, replication and PCP passwords.
 
     The files are written first: a follower that connects before the primary has the new password
     tries again. A run that is interrupted in between leaves a marker, and the same command finishes
     it. Until then, any node that becomes the primary gives the role the password from its own file.
     """
-    roles = (
-        (settings.replication_user, settings.replication_password),
-        (settings.postgres_user, settings.postgres_password),
-    )
+    wanted, own = own_passwords.passwords_of(settings), own_passwords.roles_of(settings)
+    roles = [(role, wanted[variable]) for variable, role in own.items() if variable in variables]
+    # Nodes that return copy the password files when Pgpool-II's roles have a new version.
+    stored = roles or [(settings.replication_user, settings.replication_password)]
+    is_for_clients = own_passwords.SUPERUSER in variables
 
     def plan(state: ClusterState) -> Plan:
         if all(node.container is ContainerStatus.MISSING for node in state.nodes):
@@ -166,7 +171,7 @@ def cluster_passwords(settings: Settings) -> Operation:
             )
         primary, topology = _require_primary(state), state.topology
         return Plan(
-            "Change the superuser, replication and PCP passwords",
+            f"Change {join_names(variables)}",
             stages(
                 tuple(
                     _write_password_files_step(settings, topology.node(n.name))
@@ -180,14 +185,15 @@ def cluster_passwords(settings: Settings) -> Operation:
                     )
                     for name, password in roles
                 ),
-                *(set_pgpool_password_steps(state, name, password) for name, password in roles),
+                *(set_pgpool_password_steps(state, name, password) for name, password in stored),
                 tuple(
                     _finish_password_change_step(settings, topology.node(n.name))
                     for n in state.answering
                 ),
             ),
             notes=(
-                f"Clients that log in as {settings.postgres_user} need the new password.",
+                *[f"Clients that log in as {settings.postgres_user} need the new password."]
+                * is_for_clients,
                 *(
                     f"{name} is not responding. It will get the new passwords when it is back."
                     for name in away

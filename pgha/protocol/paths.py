@@ -45,7 +45,15 @@ PGPOOL_ROLES_SERIAL = CONFIG / "door-roles"
 PGPASS = CONFIG / "pgpass"
 # Exists while a change of the cluster's own passwords has begun but not finished.
 PASSWORDS_BEGUN = CONFIG / "passwords-begun"
-AGENT_KEY = CONFIG / "agent.key"
+# The key with which this node signs, and the others that it accepts while that key changes.
+AGENT_KEY, ACCEPTED_KEYS = CONFIG / "agent.key", CONFIG / "agent.accepted"
+# Makes the agent restart Pgpool-II with this key.
+NEXT_PGPOOL_KEY = CONFIG / "pgpoolkey.next"
+ROTATION = CONFIG / "rotation.json"
+# Exists from the first step of `rotate` until the secrets in it have been rejected.
+OLD_SECRETS = Path("/etc/ssh/pgha/old-secrets.json")
+# The key of the new CA, between `rotate --ca` and its `--finish`; otherwise empty or missing.
+NEXT_AUTHORITY_KEY = CONFIG / "ca.next.key"
 # The cluster's CA, and this node's certificate with its key. They exist only with TLS.
 AUTHORITY, AUTHORITY_KEY = CONFIG / "ca.crt", CONFIG / "ca.key"
 CERTIFICATE = CONFIG / "node.pem"

@@ -20,8 +20,11 @@ GATEWAY_PORT = 7439
 QUEUE_SERVER = "_queue"
 
 VOLUME, RUN = Path("/var/lib/pgha"), Path("/run/pgha")
-# Takes one line, a `ProxyConfig` or nothing, and replies with the `ProxyState`.
+# Takes one line, a `ProxyConfig`, a step or nothing, and replies with the `ProxyState`.
 CONTROL_SOCKET = RUN / "control.sock"
+# The steps that replace a proxy's key: create the next one, use it, and try and delete the old one.
+# The peers get the pinned certificates after each of the first two.
+CREATE_KEY, SWITCH_KEY, RETIRE_KEY = "create-key", "switch-key", "retire-key"
 # A digest of HAProxy, its libraries and its supervisor. Other changes need no new container.
 VERSION_FILE = Path("/etc/pgha-proxy-version")
 
@@ -56,7 +59,8 @@ class Peer:
     """A data node to which a proxy connects, or an application host that a gateway admits.
 
     host: a container's name, or a gateway's address.
-    certificate: the peer's own, as PEM; "" on the frontend network.
+    certificate: the peer's own, as PEM; "" on the frontend network. A gateway has two while its
+        key changes.
     """
 
     name: str
@@ -100,6 +104,7 @@ class ProxyState:
     reaches: the nodes whose reports arrive.
     error: why it has rejected the configuration that was just sent.
     programs: the versions of its image's programs; empty from an older image.
+    next_certificate: that of the key to which it is about to switch; otherwise "".
     """
 
     config: ProxyConfig
@@ -109,3 +114,4 @@ class ProxyState:
     reaches: tuple[str, ...] = ()
     error: str = ""
     programs: tuple[Program, ...] = ()
+    next_certificate: str = ""

@@ -541,6 +541,8 @@ class Agent:
     replaced: the last term in which this node was replaced as the primary although it was running,
         and for how many seconds its host had stalled; 0 if it had not.
     refusal: the error with which this standby rejects a login that pgha's access rules admit.
+    keys: the IDs of the keys that the agent accepts, beginning with the one with which it signs.
+    pgpool_key: the ID of the key of Pgpool-II's passwords.
     """
 
     running: bool
@@ -562,6 +564,8 @@ class Agent:
     loses: tuple[tuple[str, int], ...] = ()
     replaced: tuple[int, float] | None = None
     refusal: str = ""
+    keys: tuple[str, ...] = ()
+    pgpool_key: str = ""
 
 
 @dataclass(frozen=True)
@@ -1047,6 +1051,7 @@ class Report:
     edits: the changes to the configuration files that pgha did not make; empty in a light report.
     update: this node's copy of the record of updates; None if it has none.
     proxy_version: the version of the proxy in the image; "" from an older image.
+    rotations: those that are unfinished here: `rotation.SECRETS`, `rotation.AUTHORITY`.
     """
 
     node: str
@@ -1111,6 +1116,7 @@ class Report:
     edits: tuple[Edit, ...] = ()
     update: UpdateRecord | None = None
     proxy_version: str = ""
+    rotations: tuple[str, ...] = ()
 
     def for_repository(self, number: int) -> Report:
         """Return the report with that repository in `backups`, and the other in `backups_2`."""

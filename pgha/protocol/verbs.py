@@ -15,6 +15,7 @@ from pgha.protocol.calls import Call, Job, Json, Lsn, Names, Operation, Term
 from pgha.protocol.recovery import LATEST, RecoveryTarget
 from pgha.protocol.releases import FIRST, V0_1, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7
 from pgha.protocol.report import Upgrade, from_json
+from pgha.protocol.rotation import AttemptResult
 from pgha.protocol.undo import Changes
 from pgha.protocol.upgrade import Facts
 
@@ -427,6 +428,32 @@ class RecordUpdate(Operation, since=V0_7):
     """
 
     document: str
+
+
+class EndSessions(Operation, since=V0_7):
+    """End the sessions that have logged in to PostgreSQL or the pooler with a role's password.
+
+    spared: the addresses whose sessions continue.
+    """
+
+    role: str
+    spared: Names = ()
+
+
+class TryOldSecrets(Call[list[AttemptResult]], since=V0_7):
+    """Try this node's old secrets, and its new ones for comparison. Runs as root."""
+
+    primary: str
+
+
+class TryRoots(Call[list[AttemptResult]], since=V0_7):
+    """Try whether this node's servers can be verified with an old root certificate, and the new.
+
+    old, new: the certificates, as PEM.
+    """
+
+    old: Json
+    new: Json
 
 
 class Drains(Operation, since=V0_2):

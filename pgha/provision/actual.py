@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from pgha.commands import docker, session
 from pgha.commands.base import Command
@@ -21,7 +21,7 @@ from pgha.commands.docker_json import (
 )
 from pgha.commands.docker_json import get_text as text
 from pgha.hosts.engine import fetch_engine_info, find_image
-from pgha.hosts.host import Host
+from pgha.hosts.host import Host, Result
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S
 from pgha.messages.advice import inv
@@ -167,6 +167,19 @@ def read_node(
     )
 
 
+def with_files_of_root(
+    reach: Reach, node: Node, found: ActualNode, wanted: tuple[str, ...]
+) -> ActualNode:
+    """Add files that only root can read to the state of a running node. Raises a PghaError."""
+    words = (*program("node_files.py"), "read", str(paths.NODE), "", *wanted)
+    command = docker.exec_in(node.container, Command(words, user="root"))
+    document = _parse_answer(node, reach.host(node.name).answer(command, Deadline(DOCKER_S)))
+    more = {
+        path: str(text) for path, text in get_object(document, "files").items() if path in wanted
+    }
+    return replace(found, files={**found.files, **more})
+
+
 def _read_files_and_settings(
     host: Host,
     provision: Provision,
@@ -193,6 +206,10 @@ def _read_files_and_settings(
     answer = host.answer(command, Deadline(DOCKER_S))
     if answer.status and not exists:
         return {}
+    return _parse_answer(node, answer)
+
+
+def _parse_answer(node: Node, answer: Result) -> JsonMapping:
     try:
         return as_object(json.loads(answer.stdout))
     except ValueError as error:

@@ -52,9 +52,9 @@ def container_spec(provision: Provision, kind: str, swarm_address: str = "") -> 
     )
 
 
-def control_command(container: str, config: ProxyConfig | None = None) -> Command:
-    """Return the command that prints a `ProxyState`, after it has applied `config`."""
-    line = json.dumps(to_json(config)) if config else ""
+def control_command(container: str, request: ProxyConfig | str = "") -> Command:
+    """Return the command that prints a `ProxyState`, after it has carried out `request`."""
+    line = request if isinstance(request, str) else json.dumps(to_json(request))
     words = ("socat", "-t60", "-", f"UNIX-CONNECT:{proxy.CONTROL_SOCKET},retry=150,interval=0.2")
     return docker.exec_in(container, Command(words, f"{line}\n".encode(), "postgres"))
 

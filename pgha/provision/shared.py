@@ -36,7 +36,8 @@ _FILES = (*(AUTHORIZED, KNOWN_HOSTS, POOL_KEY, POOL_PASSWD), *(NODE, AGENT_KEY, 
 _BACKUP_FILES = tuple(
     str(f) for each in paths.REPOSITORIES.values() for f in (each.conf, each.known)
 )
-_OPTIONAL_FILES = (SETTINGS_CONF, AUTHORITY, AUTHORITY_KEY, *_BACKUP_FILES)
+_ROTATION_FILES = tuple(map(str, (paths.ROTATION, paths.ACCEPTED_KEYS, paths.NEXT_AUTHORITY_KEY)))
+_OPTIONAL_FILES = (SETTINGS_CONF, AUTHORITY, AUTHORITY_KEY, *_BACKUP_FILES, *_ROTATION_FILES)
 _MAX_CONNECTIONS = re.compile(r"^max_connections *= *([0-9]+)$", re.MULTILINE)
 _NOTHING = Secret("")
 
@@ -51,6 +52,7 @@ class SharedConfig:
     max_connections: PostgreSQL's max_connections.
     settings: the contents of settings.conf.
     backups: the repositories' configuration, and what the node knows of them, by path.
+    rotation: the record of the last rotation, and the keys of an unfinished one, by path.
     """
 
     cluster_secrets: ClusterSecrets
@@ -59,6 +61,7 @@ class SharedConfig:
     max_connections: int
     settings: Secret
     backups: Mapping[str, str] = field(default_factory=dict, repr=False)
+    rotation: Mapping[str, str] = field(default_factory=dict, repr=False)
 
 
 def read_shared_config(reach: Reach, topology: Topology, name: str) -> SharedConfig:
@@ -130,5 +133,9 @@ def parse_shared_config(files: Mapping[str, str], topology: Topology) -> SharedC
         authority=authority_from_files(files),
     )
     passwords, settings = Secret(files[POOL_PASSWD]), Secret(files.get(SETTINGS_CONF, ""))
-    backups = {path: files[path] for path in _BACKUP_FILES if path in files}
-    return SharedConfig(cluster_secrets, passwords, node, int(connections[1]), settings, backups)
+    backups, rotation = (
+        {path: files[path] for path in group if path in files}
+        for group in (_BACKUP_FILES, _ROTATION_FILES)
+    )
+    limit = int(connections[1])
+    return SharedConfig(cluster_secrets, passwords, node, limit, settings, backups, rotation)

@@ -14,6 +14,8 @@ from pgha.settings.envfile import parse_assignments, quote_value
 
 _LINE_END = re.compile(r"\r\n|\n|\r")
 _PREFIX = re.compile(r"\s*(?:export[^\S\r\n]+)?")
+# Up to the end of a quoted value, in which `#` begins no comment.
+_QUOTED = re.compile(r"""(?s)[^=]*=[^\S\r\n]*(?:'(?:\\'|[^'])*'|"(?:\\"|[^"])*")""")
 _SUFFIX = re.compile(r"(?:[^\S\r\n]+#[^\r\n]*)?(?:\r\n|\n|\r)?\Z")
 
 
@@ -21,9 +23,6 @@ def set_variables(data: bytes, values: Mapping[str, str]) -> bytes:
     """Return the file's contents with these variables set.
 
     Raises NoText.
-
-    The current value of these variables must not contain `#`, which would be mistaken for a
-    comment.
     """
     text = decode_text(data)
     for name, value in values.items():
@@ -60,7 +59,11 @@ def _set_variable(text: str, name: str, setting: str) -> str:
 
 def _replace_assignment(statement: str, setting: str) -> str:
     """Replace an assignment, keeping its prefix, trailing comment and line ending."""
-    before, behind = _PREFIX.match(statement), _SUFFIX.search(statement)
+    quoted = _QUOTED.match(statement)
+    before, behind = (
+        _PREFIX.match(statement),
+        _SUFFIX.search(statement, quoted.end() if quoted else 0),
+    )
     # Both patterns also match the empty string.
     assert before is not None
     assert behind is not None

@@ -12,7 +12,7 @@ import os
 import re
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol, TextIO
 
@@ -35,6 +35,7 @@ from pgha.tasks.terminal import (
 if TYPE_CHECKING:
     from pgha.checks.findings import Checkup
     from pgha.history.history import History
+    from pgha.messages.problem import Problem
     from pgha.operations.execute import Outcome
     from pgha.operations.plan import Plan, Step
     from pgha.status.certificates import Certificates
@@ -213,6 +214,15 @@ class Printer:
             self.say(f"Done in {format_seconds(outcome.seconds)}.", GREEN)
         for note in outcome.plan.notes:
             self.say(note)
+
+    def to_do(self, heading: str, items: Sequence[Problem]) -> None:
+        """Print what is left for the operator, each item with its command on a line of its own."""
+        if items:
+            self.say(heading, BOLD)
+        for item in items:
+            self.say(item.message)
+            for line in self.caller.typed(item.remedy).splitlines():
+                self._write(f"→ {line}", BOLD)
 
     def error(self, error: PghaError) -> None:
         """Print an error: its message, its details, and the command to run next."""

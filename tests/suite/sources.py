@@ -35,6 +35,7 @@ _DOCTOR = (
 )
 _DRILL = "i/failover/test_drill*.py lab/test_drill.py"
 _UPDATE = "i/images/test_*update*.py lab/test_update.py"
+_ROTATE = "i/security/test_rotate.py lab/test_rotate.py"
 _SWARM = "lab/test_init.py lab/test_neighbours.py lab/test_rented.py"
 _MANUAL = "i/cli/test_documents.py i/cli/test_examples.py i/cli/test_runbooks.py"
 
@@ -60,6 +61,7 @@ FOLDERS = {
     "pgha/cluster/procedures/databases": "i/databases",
     "pgha/cluster/procedures/diagnostics": f"i/diagnostics {_DAMAGE}",
     "pgha/cluster/procedures/drill": f"{_DRILL} {_UPDATE}",
+    "pgha/cluster/procedures/rotate": f"{_ROTATE} i/databases/test_users.py",
     "pgha/cluster/procedures/update": _UPDATE,
     "pgha/cluster/procedures/maintenance": (
         f"{_PROCEDURES} i/maintenance/test_main*.py i/failover i/provision"
@@ -105,6 +107,7 @@ FOLDERS = {
     "pgha/operations/create": "unit/operations/create i/provision i/migration stories",
     "pgha/operations/databases": "i/databases",
     "pgha/operations/drill": _DRILL,
+    "pgha/operations/rotate": _ROTATE,
     "pgha/operations/update": _UPDATE,
     "pgha/operations/failover": f"{_PLANS} {_NODE}",
     "pgha/operations/maintenance": "unit/operations/maintenance i/maintenance/test_maintenance.py",
@@ -139,6 +142,7 @@ EXAMPLES = {
     "docs/guides/applications.md": "i/failover/test_commit_module.py",
     "docs/reference/drivers.md": "applications/test_app*.py",
     "docs/guides/disaster-recovery.md": "lab/test_tutorial.py",
+    "docs/guides/secrets.md": _ROTATE,
     "docs/guides/lab.md": "lab/test_lost_host.py",
     "docs/guides/prometheus.md": "lab/test_monitoring.py",
     "docs/reference/addresses.md": "lab/test_rented.py",
@@ -151,6 +155,7 @@ FEATURES = {
     "recovered|lost_cluster|programs/inspection|Dockerfile": _BACKUPS,
     "drill|restore_checks|rehearsing|libpq": _DRILL,
     "image_guard|image_history|kept|examination|host_up|start_programs|image_packages": _UPDATE,
+    "rotat|key_ring|key_change|old_secrets|own_passwords|long_run|signal_named|identity": _ROTATE,
     "undo|table_catalog|commands/changes": "i/undo",
     "pooler|pgbouncer": "i/pgbouncer i/access i/provision/test_one_node.py chaos/test_pooler.py",
     "pgpool|pool_hba|lobby": "i/pgpool i/access",

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pgha.node import process, state
-from pgha.node.agent import wal_server
+from pgha.node.agent import keys, wal_server
 from pgha.node.agent.certificate_manager import CertificateManager
 from pgha.node.agent.disk import DiskCheck
 from pgha.node.agent.link import Link
@@ -151,7 +151,7 @@ class Agent:
         self._login_check = LoginCheck(node)
         self._disk = DiskCheck(node.archive if node.kind == "witness" else "")
         self._socket = open_socket(node.me.address)
-        self.events = Events(*FILES, readable=(self._socket.fileno(),))
+        self.events = Events(*FILES, *keys.FILES, readable=(self._socket.fileno(),))
         self._observer = LocalObserver(node, self._login_check, self._disk, self.events)
         self._link = Link(node.cluster, node.node, tuple(m.name for m in node.others), key)
         self._election = Election(election_config(node), time.monotonic(), random.Random())
@@ -171,6 +171,8 @@ class Agent:
         self._role_sync = RoleSync(node, log_line)
         self._certificates = CertificateManager(node, log_line, hooks)
         self._pooler = PoolerSupport(node)
+        users = (self._link.use_keys, self._wal_server.use_keys, self._pooler.use_keys)
+        self._keys = keys.Keys(hooks, *users)
         self._roles = RoleFeed(partial(own_address, node.frontend_subnet), node.frontend_subnet)
         self._keepalive = keepalive
         self._desired_route: Route | None = KEEP_ROUTE
@@ -189,6 +191,7 @@ class Agent:
         scheduler.add(schedule.DISK_WRITE, self._disk.run_once)
         scheduler.add(schedule.TIMINGS, self._publish_timings)
         scheduler.add(schedule.PGPOOL_ROLES, self._role_sync.run_once)
+        self._keys.start(scheduler)
         self._observer.peers.start(scheduler)
         if self._node.kind != "witness":
             scheduler.add(schedule.STANDBY_LOGIN, self._observer.readers.run_once)
@@ -219,8 +222,10 @@ class Agent:
         pause_s = 0.0
         while self.ending_since is None or time.monotonic() - self.ending_since < ENDING_S:
             began_at = time.monotonic()
-            if self.events.wait(pause_s):
+            if changed := self.events.wait(pause_s):
                 self._observer.note_change()
+                if not keys.FILES.isdisjoint(changed):
+                    self._keys.note_change()
             self._keepalive.send()
             planned_at, pause_s = began_at + pause_s, self._run_once()
             self._election.note_lateness(now := time.monotonic(), now - planned_at)
@@ -487,6 +492,8 @@ class Agent:
             loses=self._link.losses(),
             replaced=election.replaced,
             members=election.config.names,
+            keys=self._keys.ids,
+            pgpool_key=self._keys.pgpool_id,
         )
         if found != self._published:
             self._published, document = found, {"pid": os.getpid(), **to_json(found)}

@@ -19,25 +19,24 @@ FILES = (str(paths.PGPASS), str(pgpool.PCP_FILE), str(pgpool.PCPPASS_FILE))
 CIPHER_TIMEOUT_S = scaled(10.0)
 
 
-def _run_openssl(text: str, *more: str) -> str:
+def _run_openssl(text: str, key: bytes, *more: str) -> str:
     """Encrypt or decrypt text with openssl(1) and the agents' key.
 
     Raises Failed("cipher").
     """
-    key = ("-pbkdf2", "-pass", f"file:{paths.AGENT_KEY}")
-    words = ("openssl", "enc", "-aes-256-ctr", *key, "-a", "-A", *more)
-    done = process.run(words, timeout_s=CIPHER_TIMEOUT_S, stdin=text)
+    words = ("openssl", "enc", "-aes-256-ctr", "-pbkdf2", "-pass", "env:KEY", "-a", "-A", *more)
+    done = process.run(words, timeout_s=CIPHER_TIMEOUT_S, stdin=text, env={"KEY": key.decode()})
     done.require("cipher", "openssl")
     return done.stdout
 
 
-def encode_files() -> bytes:
+def encode_files(key: bytes) -> bytes:
     """Return this node's password files, encrypted, as one line of JSON."""
     texts = {path: Path(path).read_text() for path in FILES}
-    return json.dumps({"sealed": _run_openssl(json.dumps(texts))}).encode() + b"\n"
+    return json.dumps({"sealed": _run_openssl(json.dumps(texts), key)}).encode() + b"\n"
 
 
-def write_files(line: bytes) -> None:
+def write_files(line: bytes, key: bytes) -> None:
     """Write the password files from another node's response.
 
     The response of an older release has a different format, and is ignored.
@@ -45,6 +44,6 @@ def write_files(line: bytes) -> None:
     document = json.loads(line)
     if not isinstance(document, dict):
         return
-    texts = json.loads(_run_openssl(str(document["sealed"]), "-d"))
+    texts = json.loads(_run_openssl(str(document["sealed"]), key, "-d"))
     for path in FILES:
         write_durably(Path(path), str(texts[path]).encode(), mode=0o600)

@@ -14,7 +14,7 @@ import hmac
 import json
 import secrets
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -77,9 +77,13 @@ class Link:
         self, cluster: str, me: str, others: tuple[str, ...], key: bytes, incarnation: str = ""
     ) -> None:
         self._cluster, self._own_name = cluster, me
-        self._keyed = hmac.new(key, digestmod=hashlib.sha256)
+        self.use_keys((key,))
         self._incarnation = incarnation or secrets.token_hex(16)
         self._peers = {name: _Peer() for name in others}
+
+    def use_keys(self, keys: Sequence[bytes]) -> None:
+        """Sign with the first key, and accept any of them. Any thread may call this."""
+        self._keys = tuple(hmac.new(key, digestmod=hashlib.sha256) for key in keys)
 
     def pack(self, to: str, message: Message | None, now: float) -> bytes:
         """Return a signed datagram for the node `to`.
@@ -103,7 +107,7 @@ class Link:
             "message": _document_of(message) if message is not None else None,
         }
         body = _encode(document).encode()
-        return self._mac(body) + body
+        return _mac(self._keys[0], body) + body
 
     def unpack(self, datagram: bytes) -> tuple[Received | None, str | None]:
         """Verify and parse a datagram.
@@ -171,7 +175,7 @@ class Link:
 
     def _authenticate(self, datagram: bytes) -> dict[str, object] | None:
         mac, body = datagram[:MAC_BYTES], datagram[MAC_BYTES:]
-        if not hmac.compare_digest(mac, self._mac(body)):
+        if not any(hmac.compare_digest(mac, _mac(key, body)) for key in self._keys):
             return None
         try:
             document = json.loads(body.decode())
@@ -184,7 +188,8 @@ class Link:
         )
         return document if for_this_node else None
 
-    def _mac(self, body: bytes) -> bytes:
-        mac = self._keyed.copy()
-        mac.update(body)
-        return mac.digest()
+
+def _mac(key: hmac.HMAC, body: bytes) -> bytes:
+    mac = key.copy()
+    mac.update(body)
+    return mac.digest()

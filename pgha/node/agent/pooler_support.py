@@ -17,6 +17,7 @@ from pgha.node.pooler.schemas import SchemaWatcher
 from pgha.node.postgres.transfer import wal_client
 from pgha.node.state import Node
 from pgha.node.supervision import schedule
+from pgha.protocol import paths
 
 
 class PoolerSupport:
@@ -24,7 +25,8 @@ class PoolerSupport:
 
     def __init__(self, node: Node) -> None:
         self._node, self._schemas = node, SchemaWatcher(node)
-        self._key = login_service.poolers_key(wal_client.key())
+        self._keys: tuple[str, ...] = (login_service.poolers_key(wal_client.key()),)
+        self._files_due = threading.Event()
         self._primary: str | None = None
         self._primary_is_older = self._pooler_is_older = self._is_serving = False
         self._settings: list[bytes] | None = None
@@ -33,9 +35,15 @@ class PoolerSupport:
 
     def start(self, scheduler: schedule.Scheduler) -> None:
         threading.Thread(target=self._schemas.run, name="schemas", daemon=True).start()
-        scheduler.add(schedule.POOLER_FILES, self._write_files)
+        scheduler.add(schedule.POOLER_FILES, self._write_files, self._files_due)
         scheduler.add(schedule.POOLER_ROUTE, self._route_older_pooler, self._route_due)
         scheduler.add(schedule.POOLER_LOGINS, self._sync_older_pooler, self._logins_due)
+
+    def use_keys(self, agents_keys: Sequence[bytes]) -> None:
+        """Give this node's pooler the key that derives from the first one, and accept them all."""
+        if (keys := tuple(map(login_service.poolers_key, agents_keys))) != self._keys:
+            self._keys = keys
+            self._files_due.set()
 
     def set_primary(self, primary: str | None, beats: Mapping[str, Beat]) -> None:
         """Record the primary whose gate is open. The agent's loop calls this."""
@@ -48,7 +56,7 @@ class PoolerSupport:
         """Start the login service, and keep the pooler's files and settings current."""
         node, port = self._node, login_service.service_port(self._node)
         if not self._is_serving:  # An agent that was just killed may still hold the port.
-            words = socket.create_server(("", port)), self._key, self._read_access
+            words = socket.create_server(("", port)), lambda: self._keys, self._read_access
             threading.Thread(target=login_service.serve, args=words, daemon=True).start()
             self._is_serving = True
         record, has_run = program.read_record(), pooler.console(node.pooler_port).path.exists()
@@ -57,12 +65,13 @@ class PoolerSupport:
         if self._pooler_is_older and not was_older:
             self._route_due.set()
             self._logins_due.set()
-        pooler.write(pooler.KEY, f"{port} {self._key}")
+        pooler.write(pooler.KEY, f"{port} {self._keys[0]}")
         if not self._pooler_is_older or not pooler.DATABASES.exists():
             pooler.write_search_file(node, "")
         if pooler.copy_certificate(node):
             self._settings = None
-        settings = [f.read_bytes() for f in (pooler.CONFIG, pooler.RULES) if f.exists()]
+        files = (pooler.CONFIG, pooler.RULES, paths.POOLER / paths.AUTHORITY.name)
+        settings = [f.read_bytes() for f in files if f.exists()]
         if settings != self._settings:
             pooler.reload(node.pooler_port)
             self._settings = settings

@@ -15,10 +15,15 @@ from pgha.node.postgres.transfer import wal_client
 from pgha.node.state import Node
 from pgha.protocol import paths
 
+# An older image answers this request as it answers `roles`.
+ROLES_AND_KEY_ID = "roles and key ID"
 
-def encode_roles() -> bytes:
+
+def encode_roles(wants: str) -> bytes:
     """Return this node's Pgpool-II roles and their version, as one line of JSON."""
-    return json.dumps(pgpool_roles.read_versioned()).encode() + b"\n"
+    with pgpool_roles.write_lock():
+        more = [pgpool_roles.current_key_id()] * (wants == ROLES_AND_KEY_ID)
+        return json.dumps([*pgpool_roles.read_versioned(), *more]).encode() + b"\n"
 
 
 class RoleSync:
@@ -46,20 +51,21 @@ class RoleSync:
                 self._asked[other] = seen
 
     def _copy_internal_passwords(self, other: str) -> None:
-        with wal_client.ask(self._node, other, wants="own passwords") as coming:
+        key = wal_client.key()
+        with wal_client.ask(self._node, other, wants="own passwords", secret=key) as coming:
             line = coming.stream.readline()
             coming.verify()
-        internal_passwords.write_files(line)
+        internal_passwords.write_files(line, key)
 
     def _copy_roles_from(self, other: str, is_primary: bool) -> bool:
-        with wal_client.ask(self._node, other, wants="roles") as coming:
+        with wal_client.ask(self._node, other, wants=ROLES_AND_KEY_ID) as coming:
             line = coming.stream.readline()
             coming.verify()
-        number, text = json.loads(line)
+        number, text, *key_id = json.loads(line)
         if int(number) > pgpool_roles.read_versioned()[0]:
             # The cluster's internal passwords may have changed too. Copy them first, because the
             # new version number marks everything as up to date.
             self._copy_internal_passwords(other)
         # Clusters of older releases may have different roles with the same version number. The
         # primary's roles win then.
-        return pgpool_roles.adopt_if_newer(int(number), str(text), rather=is_primary)
+        return pgpool_roles.adopt_if_newer(int(number), str(text), *key_id, rather=is_primary)

@@ -8,7 +8,7 @@ import json
 import secrets
 import socket
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import IO, Any, cast
 
 from pgha.node import process
@@ -55,12 +55,17 @@ class WalServer:
     """
 
     def __init__(self, node: Node, secret: bytes) -> None:
-        self._node, self._key = node, secret
+        self._node = node
+        self.use_keys((secret,))
         self._encrypts = node.tls == "required"
         self._peers = {member.address for member in node.nodes}
         self._auth_slots = threading.BoundedSemaphore(MAX_UNAUTHENTICATED)
         self._transfer_slots = threading.BoundedSemaphore(MAX_TRANSFERS)
         self._socket = socket.create_server((node.me.address, PORT), backlog=8)
+
+    def use_keys(self, keys: Sequence[bytes]) -> None:
+        """Accept any of these keys. A response is signed with the key of its request."""
+        self._keys = tuple(keys)
 
     def start(self) -> None:
         threading.Thread(target=self._accept, name="wal-server", daemon=True).start()
@@ -81,10 +86,10 @@ class WalServer:
         # A client that disconnects or sends an invalid request is not an error of this node.
         with session, contextlib.suppress(*_BAD_REQUEST_ERRORS, VerbError):
             try:
-                request = self._authenticate(session)
+                request, key = self._authenticate(session)
             finally:
                 self._auth_slots.release()
-            if request is None or (self._encrypts and "encrypted" not in request):
+            if key is None or (self._encrypts and "encrypted" not in request):
                 return
             if self._transfer_slots.acquire(blocking=False):
                 try:
@@ -92,12 +97,12 @@ class WalServer:
                         _encrypt_if_requested(session, request) as way,
                         way.makefile("wb") as stream,
                     ):
-                        self._send_response(stream, request)
+                        self._send_response(stream, request, key)
                 finally:
                     self._transfer_slots.release()
 
-    def _authenticate(self, session: socket.socket) -> dict[str, Any] | None:
-        """Read the request, and return it if the client knows the key; otherwise None.
+    def _authenticate(self, session: socket.socket) -> tuple[dict[str, Any], bytes | None]:
+        """Read the request, and return it with the client's key; None if that is not accepted.
 
         However slowly the client sends, the connection is closed after a fixed time.
         """
@@ -110,20 +115,22 @@ class WalServer:
             session.sendall(nonce)
             with session.makefile("rb") as stream:
                 request: dict[str, Any] = json.loads(stream.readline(REQUEST_BYTES))
-            proof = bytes.fromhex(request["mac"])
-            known = hmac.compare_digest(proof, mac(self._key, nonce, signed_fields(request)))
+            proof, fields = bytes.fromhex(request["mac"]), signed_fields(request)
         finally:
             late.cancel()
-        return request if known else None
+        known = (key for key in self._keys if hmac.compare_digest(proof, mac(key, nonce, fields)))
+        return request, next(known, None)
 
-    def _send_response(self, stream: IO[bytes], request: dict[str, Any]) -> None:
-        signing = HmacStream(stream, self._key, bytes.fromhex(request["nonce"]))
+    def _send_response(self, stream: IO[bytes], request: dict[str, Any], key: bytes) -> None:
+        signing = HmacStream(stream, key, bytes.fromhex(request["nonce"]))
         if "wants" in request:
             # these modules are also this server's clients
             from pgha.node.agent import internal_passwords, role_sync
 
-            own = request["wants"] == "own passwords"
-            signing.write(internal_passwords.encode_files() if own else role_sync.encode_roles())
+            if request["wants"] == "own passwords":
+                signing.write(internal_passwords.encode_files(key))
+            else:
+                signing.write(role_sync.encode_roles(request["wants"]))
         else:
             # A client that sends no size limit reads at most REQUEST_BYTES of the first line.
             size = {"most": int(request["most"])} if "most" in request else {"line": REQUEST_BYTES}

@@ -75,10 +75,11 @@ def with_secrets(node: Node) -> dict[str, Any]:
     """
     if not paths.VARIABLES.exists():
         raise Refused("no-description", f"{node.node} has no copy of the env file.")
-    return {**_without_secrets(), "values": {name: v for name, v in _secret_values(node) if v}}
+    return {**_without_secrets(), "values": {name: v for name, v in secret_values(node) if v}}
 
 
-def _secret_values(node: Node) -> Iterator[tuple[str, str]]:
+def secret_values(node: Node) -> Iterator[tuple[str, str]]:
+    """Yield the names and values of the secret variables that this node's files contain."""
     with contextlib.suppress(Failed):  # The caller names the secrets that are missing.
         yield "POSTGRES_PASSWORD", passwords.decrypted_password(node.postgres_user)
     yield "REPLICATION_PASSWORD", _password_in(paths.PGPASS)

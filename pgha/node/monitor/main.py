@@ -112,6 +112,8 @@ class Watcher:
         now, monitoring = time.monotonic(), self._monitoring
         passed_s, self._looked_at = now - self._looked_at, now
         if monitoring.notify_urls:
+            with contextlib.suppress(OSError):  # The key changes when it is rotated.
+                self._notifier.salt = paths.AGENT_KEY.read_bytes()
             message = self._notifier.process_view(
                 view, self._outbox.ledger, passed_s, monitoring.env
             )

@@ -70,7 +70,7 @@ class Notifier:
     """
 
     def __init__(self, salt: bytes) -> None:
-        self._salt = salt
+        self.salt = salt
         self._last: View | None = None
         self._unwell_s = self._down_s = self._well_s = self._held_s = 0.0
         self._conditions, self._number = dict[str, _Condition](), 0
@@ -220,7 +220,7 @@ class Notifier:
         about = topics[0] if draft.kind == "failover" else f"{number} {draft.kind} {topics}"
         arrow = f" → {draft.remedy}" if draft.remedy else ""
         return Message(
-            hashlib.sha256(self._salt + about.encode()).hexdigest()[:16],
+            hashlib.sha256(self.salt + about.encode()).hexdigest()[:16],
             number,
             view.at,
             draft.kind,

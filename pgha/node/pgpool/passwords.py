@@ -12,7 +12,7 @@ import signal
 import time
 from collections.abc import Collection, Iterator, Mapping
 from functools import lru_cache
-from pathlib import Path
+from pathlib import Path, PurePath
 
 from pgha.commands import pgpool as commands
 from pgha.commands.base import Secret
@@ -21,6 +21,7 @@ from pgha.node.errors import Failed, Refused
 from pgha.node.pgpool import process as pgpool_process
 from pgha.node.state import write_durably
 from pgha.protocol import paths
+from pgha.protocol.key_ring import key_id
 from pgha.time_scale import scaled
 
 ENCRYPT_TIMEOUT_S, LOCK_TIMEOUT_S = scaled(5.0), scaled(5.0)
@@ -37,8 +38,8 @@ def put(passwords: Mapping[str, str]) -> None:
 
     Raises Refused if a name or a password cannot work through Pgpool-II; nothing is changed then.
     """
-    entries = _encrypt_all(passwords)
-    with _write_lock():
+    entries = encrypt_all(passwords)
+    with write_lock():
         number, text = read_versioned()
         _write(commands.with_users(text, entries), number + 1)
 
@@ -49,21 +50,22 @@ def correct(name: str, password: str) -> None:
     The version number stays the same: other nodes must not copy the rest of this file, which may be
     outdated. Raises the same errors as `put`.
     """
-    entries = _encrypt_all({name: password})
-    with _write_lock():
+    entries = encrypt_all({name: password})
+    with write_lock():
         number, text = read_versioned()
         right = commands.with_users(text, entries)
         if right != text:
             _write(right, number)
 
 
-def _encrypt_all(passwords: Mapping[str, str]) -> dict[str, str]:
+def encrypt_all(passwords: Mapping[str, str], key: PurePath = commands.KEY_FILE) -> dict[str, str]:
+    """Return the entries of pool_passwd for these passwords. Raises Refused, Failed."""
     secrets = {name: Secret(password) for name, password in passwords.items()}
     for name, secret in secrets.items():
         problem = commands.name_problem(name) or commands.password_problem(secret)
         if problem:
             raise Refused("bad-credentials", problem)
-    command = commands.encrypt_passwords(*secrets.values())
+    command = commands.encrypt_passwords(*secrets.values(), key=key)
     limit_s = ENCRYPT_TIMEOUT_S + PER_PASSWORD_S * len(secrets)
     done = process.run(command.words, timeout_s=limit_s, stdin=command.stdin_bytes.decode())
     try:
@@ -75,27 +77,33 @@ def _encrypt_all(passwords: Mapping[str, str]) -> dict[str, str]:
     return dict(zip(secrets, entries, strict=True))
 
 
-def decrypted_password(name: str) -> str:
+def decrypted_password(name: str, key: PurePath = commands.KEY_FILE) -> str:
     """Return the password that Pgpool-II has for a role. Raises Failed."""
     prefix = commands.passwd_line(name, "AES").rstrip("\n")
     for line in read_versioned()[1].split("\n"):
         if line.startswith(prefix):
-            return _decrypt(line.removeprefix(prefix))
+            if password := _last_decrypted(line.removeprefix(prefix), key, current_key_id()):
+                return password
+            raise Failed("no-password", "Could not decrypt pool_passwd.")
     raise Failed("no-password", f"Pgpool-II's pool_passwd has no password for the role {name}.")
 
 
 @lru_cache(maxsize=1)
-def _decrypt(entry: str) -> str:
-    """Decrypt an entry with openssl, because pg_enc cannot decrypt.
+def _last_decrypted(entry: str, key: PurePath, _current_key_id: str) -> str:
+    return decrypt(entry, key)
+
+
+def decrypt(entry: str, key: PurePath) -> str:
+    """Decrypt an entry with openssl, because pg_enc cannot decrypt; "" if the key does not fit.
 
     The parameters are pg_enc's (Pgpool-II 4.6, src/utils/ssl_utils.c).
     """
-    cipher = ("-aes-256-cbc", "-md", "sha1", "-nosalt", "-pass", f"file:{commands.KEY_FILE}")
+    cipher = ("-aes-256-cbc", "-md", "sha1", "-nosalt", "-pass", f"file:{key}")
     words = ("openssl", "enc", "-d", "-a", "-A", *cipher)
     done = process.run(words, timeout_s=ENCRYPT_TIMEOUT_S, stdin=entry)
-    if done.status:
+    if done.status not in (0, 1):
         raise Failed("no-password", f"Could not decrypt pool_passwd (status {done.status}).")
-    return done.stdout
+    return "" if done.status else done.stdout
 
 
 def drop(name: str) -> None:
@@ -103,14 +111,14 @@ def drop(name: str) -> None:
 
     Open sessions continue.
     """
-    with _write_lock():
+    with write_lock():
         number, text = read_versioned()
         _write(commands.without_user(text, name), number + 1)
 
 
 def restore(earlier: str, *, but: Collection[str]) -> None:
     """Restore an earlier file, but keep the current entries of the roles in `but`."""
-    with _write_lock():
+    with write_lock():
         number, text = read_versioned()
         lines = zip(commands.passwd_users(text), filter(None, text.split("\n")), strict=True)
         kept = {name: line.rpartition(":")[2] for name, line in lines if name in but}
@@ -129,13 +137,22 @@ def read_versioned() -> tuple[int, str]:
     return int(number) if number.strip().isdigit() else 0, text
 
 
-def adopt_if_newer(number: int, text: str, *, rather: bool) -> bool:
+def current_key_id() -> str:
+    return key_id(Path(commands.KEY_FILE).read_text())
+
+
+def adopt_if_newer(number: int, text: str, its_key_id: str = "", *, rather: bool) -> bool:
     """Adopt another node's file if it is newer than this node's, and tell whether it was adopted.
 
     number: the other file's version number.
+    its_key_id: the ID of that file's key, if the other node tells it.
     rather: also adopt the file if the version is the same and the text differs.
+
+    Raises Failed if the file has another key, as during a rotation.
     """
-    with _write_lock():
+    with write_lock():
+        if its_key_id and its_key_id != current_key_id():
+            raise Failed("other-key", "The other node's Pgpool-II has another key.")
         own, mine = read_versioned()
         if text == mine and number > own:
             # Otherwise this node's next change would count as older than the other node's file.
@@ -172,7 +189,7 @@ def _write(text: str, number: int) -> None:
 
 
 @contextlib.contextmanager
-def _write_lock() -> Iterator[None]:
+def write_lock() -> Iterator[None]:
     """Hold the lock on pool_passwd.
 
     Raises Failed if another writer does not release it.

@@ -24,7 +24,7 @@ from pgha.commands.pgpool import Backend
 from pgha.node import process, state
 from pgha.node.errors import Failed, Refused
 from pgha.node.passfile import password_of
-from pgha.node.pgpool import passwords, suspension
+from pgha.node.pgpool import key_change, passwords, suspension
 from pgha.node.pgpool import process as pgpool_process
 from pgha.protocol.report import Assignment, Door, Role
 from pgha.time_scale import scaled
@@ -244,6 +244,7 @@ def _is_free(port: int) -> bool:
 
 def _restart(primary: int, count: int, hooks: AgentHooks) -> tuple[Backend, ...]:
     stop()
+    key_change.finish()
     # Pgpool-II reads this file at startup, and looks for the primary only among nodes marked up.
     state.write_atomically(_STATUS, commands.status_file(primary, count).encode())
     return _wait_until_responsive(_spawn(hooks))

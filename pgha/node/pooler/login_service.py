@@ -72,20 +72,28 @@ class _Session:
     """An encrypted exchange of JSON messages.
 
     Raises OSError if the peer has another key.
+
+    keys: those that the peer may have. Its first record shows which one it has.
+    key: that one.
     """
 
-    def __init__(self, connection: socket.socket, key: str, *, asks: bool) -> None:
-        self._connection = connection
+    def __init__(self, connection: socket.socket, *keys: str, asks: bool) -> None:
+        self._connection, self._asks, self._untried = connection, asks, list(keys)
         own = secrets.token_bytes(NONCE_BYTES)
         connection.sendall(_PROTOCOL + own)
         if self._read(len(_PROTOCOL)) != _PROTOCOL:
             raise Failed("protocol", "cannot sync login roles: the peer's pgha version differs")
         other = self._read(NONCE_BYTES)
-        both = own + other if asks else other + own
+        self._nonces = own + other if asks else other + own
+        self._use_next_key()
+
+    def _use_next_key(self) -> None:
+        self.key = self._untried.pop(0)
         question, answer = (
-            _Direction(mac(key.encode(), _PROTOCOL, way, both)) for way in (b"question", b"answer")
+            _Direction(mac(self.key.encode(), _PROTOCOL, way, self._nonces))
+            for way in (b"question", b"answer")
         )
-        self._out, self._in = (question, answer) if asks else (answer, question)
+        self._out, self._in = (question, answer) if self._asks else (answer, question)
 
     def send(self, document: object) -> None:
         body = json.dumps(document).encode()
@@ -102,7 +110,13 @@ class _Session:
         return json.loads(self._record(size))
 
     def _record(self, size: int) -> bytes:
-        return self._in.decrypt(self._read(size + _TAG_BYTES))
+        record = self._read(size + _TAG_BYTES)
+        while self._untried:
+            with contextlib.suppress(OSError):
+                plaintext, self._untried = self._in.decrypt(record), []
+                return plaintext
+            self._use_next_key()
+        return self._in.decrypt(record)
 
     def _read(self, size: int) -> bytes:
         found = bytearray()
@@ -168,11 +182,15 @@ def _request_access(session: _Session, pairs: Sequence[Pair]) -> Access:
     return Access(reply["verifiers"], reply["databases"], refused, reply["schemas"])
 
 
-def serve(listener: socket.socket, key: str, source: Callable[[Sequence[Pair]], Access]) -> None:
+def serve(
+    listener: socket.socket,
+    keys: Callable[[], Sequence[str]],
+    source: Callable[[Sequence[Pair]], Access],
+) -> None:
     """Serve poolers' requests forever.
 
     Each address gets one unauthenticated session at a time, so that none can lock the others out.
-    An authenticated session ends after ANSWER_S without a request.
+    An authenticated session ends after ANSWER_S without a request, or when its key is dropped.
     """
     process.reset_priority()
     served: set[str] = set()
@@ -183,13 +201,13 @@ def serve(listener: socket.socket, key: str, source: Callable[[Sequence[Pair]], 
         late.start()
         with connection, contextlib.suppress(OSError, Failed):
             try:
-                session = _Session(connection, key, asks=False)
+                session = _Session(connection, *keys(), asks=False)
                 pairs = session.receive()
             finally:
                 served.discard(address)
                 late.cancel()
             connection.settimeout(ANSWER_S)
-            while True:
+            while session.key in keys():
                 session.send(vars(source([(database, role) for database, role in pairs])))
                 pairs = session.receive()
 

@@ -6,7 +6,6 @@ import contextlib
 import json
 import os
 import signal
-import site
 import socket
 import threading
 import time
@@ -16,6 +15,7 @@ from functools import cache, partial
 from pathlib import Path
 
 from pgha.node.container_names import container_name
+from pgha.node.proxy import identity
 from pgha.node.proxy.haproxy import HAProxy, attached_subnets, route_commands
 from pgha.node.proxy.reports import IDENTITY, Reports, fetch_connection_ids, fetch_offer
 from pgha.node.proxy.routing import Routes, choose_routes, is_revoked, needs_new_address
@@ -23,7 +23,6 @@ from pgha.node.proxy.tracing import only
 from pgha.node.state import write_durably
 from pgha.node.supervision.fork import exit_with_thread
 from pgha.protocol import proxy
-from pgha.protocol.certificates.issuing import create_identity
 from pgha.protocol.proxy import Peer, ProxyConfig, ProxyState
 from pgha.protocol.report import parse_json, read_json, to_json
 from pgha.protocol.versions import VERSIONS_FILE, parse_programs
@@ -49,7 +48,8 @@ class Supervisor:
     def __init__(self) -> None:
         self._lock, self._changed = threading.RLock(), threading.Event()
         self._haproxy, self._reports = HAProxy(), Reports(self._changed, self._trace)
-        self._certificate, self._config, self._routes = _own_certificate(), ProxyConfig(), Routes()
+        self._certificate = identity.ensure(IDENTITY)
+        self._config, self._routes = ProxyConfig(), Routes()
         self._open_at = self._pinged_at = self._close_until = time.monotonic()
         if stored := read_json(CONFIG, ProxyConfig):
             self._configure(stored)
@@ -129,9 +129,11 @@ class Supervisor:
         return ""
 
     def _answer(self, session: socket.socket) -> ProxyState:
-        line = session.makefile("rb").readline().strip()
+        line = session.makefile("rb").readline().decode().strip()
+        # This waits for other hosts, so it must not hold up the routing.
+        error = identity.retire(self._config.nodes) if line == proxy.RETIRE_KEY else ""
         with self._lock:
-            error = self._configure(parse_json(line, ProxyConfig)) if line else ""
+            error = error or self._carry_out(line)
             self._check()
             live = (n for n, c in self._reports.contacts.items() if c.is_live(time.monotonic()))
             return ProxyState(
@@ -143,7 +145,22 @@ class Supervisor:
                 tuple(live),
                 error,
                 parse_programs(VERSIONS_FILE.read_text()),
+                identity.certificate(identity.NEXT),
             )
+
+    def _carry_out(self, request: str) -> str:
+        """Carry out a request of the control socket. Return the error, or ""."""
+        if request == proxy.CREATE_KEY:
+            identity.ensure(identity.NEXT)
+        elif request == proxy.SWITCH_KEY:
+            self._certificate = identity.switch()
+            # A database host's proxy does not use its key, and a reload can delay a client.
+            if any(each.certificate for each in (*self._config.nodes, *self._config.clients)):
+                self._reports.follow(())  # The gateways will close the old key's connections.
+                return self._configure(self._config)
+        elif request not in ("", proxy.RETIRE_KEY):
+            return self._configure(parse_json(request, ProxyConfig))
+        return ""
 
     def _trace(self, node: Peer, ports: Collection[int]) -> list[str]:
         """Return `PORT=ADDRESS=CONTAINER` for each of these connections that came through here."""
@@ -176,15 +193,6 @@ class Supervisor:
                     if offer and offer.serial > self._config.serial and peer in self._config.nodes:
                         self._configure(replace(offer, host=self._config.host))
             time.sleep(OFFERS_EVERY_S)
-
-
-def _own_certificate() -> str:
-    if not IDENTITY.exists():
-        site.main()  # The launcher has skipped the packages, among them `cryptography`.
-        # HAProxy checks a gateway's certificate for the name of the service that it asks for.
-        made = create_identity(("postgres", "pooler"))
-        write_durably(IDENTITY, (made.certificate + made.key.reveal()).encode())
-    return IDENTITY.read_text().partition("-----BEGIN PRIVATE")[0]
 
 
 def _serve(path: Path, answer: Callable[[socket.socket], object]) -> None:

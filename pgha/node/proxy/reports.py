@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
+from pathlib import Path
 
 from pgha.node.proxy.routing import SILENT_S, Contact
 from pgha.protocol.proxy import NAME_EVERY_S, VOLUME, Peer, ProxyConfig, RoleReport
@@ -18,7 +19,7 @@ IDENTITY = VOLUME / "identity.pem"
 RETRY_S, MAX_LINE_BYTES = 0.5, 1 << 17
 
 
-def _connect(peer: Peer, host: str, service: str) -> socket.socket:
+def _connect(peer: Peer, host: str, service: str, identity: Path = IDENTITY) -> socket.socket:
     session = socket.create_connection((socket.gethostbyname(host), peer.port), SILENT_S)
     if not peer.certificate:
         return session
@@ -26,14 +27,14 @@ def _connect(peer: Peer, host: str, service: str) -> socket.socket:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(cadata=peer.certificate)
-    context.load_cert_chain(IDENTITY)
+    context.load_cert_chain(identity)
     return context.wrap_socket(session, server_hostname=service)
 
 
-def fetch_offer(peer: Peer) -> ProxyConfig | None:
+def fetch_offer(peer: Peer, identity: Path = IDENTITY) -> ProxyConfig | None:
     """Return a gateway's configuration for application hosts; None if it is unreachable."""
     try:
-        with _connect(peer, peer.host, "offer") as session:
+        with _connect(peer, peer.host, "offer", identity) as session:
             return parse_json(session.makefile("rb").readline(MAX_LINE_BYTES), ProxyConfig)
     except (OSError, ValueError):
         return None
@@ -70,6 +71,10 @@ class Reports:
     def follow(self, peers: tuple[Peer, ...]) -> None:
         self._threads = {peer: each for peer, each in self._threads.items() if peer in peers}
         for peer in (each for each in peers if each not in self._threads):
+            # A gateway whose pinned certificates have changed is still in contact.
+            for known in list(self._contacts):
+                if known != peer and replace(known, certificate=peer.certificate) == peer:
+                    self._contacts[peer] = self._contacts.pop(known)
             self._threads[peer] = threading.Thread(target=self._run, args=(peer,), daemon=True)
             self._threads[peer].start()
 
@@ -122,7 +127,7 @@ class Reports:
             asked, answers = set[int](), list[str]()
             # A node that exits before it has read a reply resets the connection.
             with contextlib.suppress(ConnectionResetError, BrokenPipeError):
-                while self._is_wanted(peer) and (line := lines.readline(MAX_LINE_BYTES)):
+                while (line := lines.readline(MAX_LINE_BYTES)) and self._is_wanted(peer):
                     report = report if report and line == last else parse_json(line, RoleReport)
                     if report.node != peer.name:
                         return
@@ -137,6 +142,6 @@ class Reports:
                     if report.takes_names and self.host and (answers or is_due):
                         named_at, words = now, [answers.pop() for _ in range(len(answers))]
                         session.sendall(f"{' '.join((*words, self.host))}\n".encode())
-            if report:
+            if report and self._is_wanted(peer):
                 self._contacts[peer] = replace(self._contacts[peer], closed=True)
                 self._changed.set()

@@ -55,6 +55,7 @@ UNWATCHED_PORT = Check(300)
 TIMINGS = Check(10)
 PGPOOL_ROLES = Check(5, is_late=True)
 CERTIFICATE = Check(10, is_late=True)
+KEYS = Check(60, retry_s=1, limit_s=math.inf)
 POOLER_FILES = Check(5, (paths.CERTIFICATE, paths.POOLER / "*"), retry_s=1)
 # pgha-health: all checks that query PostgreSQL share one session
 SESSION = Check(2)

@@ -16,7 +16,7 @@ C = TypeVar("C", bound=Call[Any])
 # for the first module's verbs.
 GROUPS = (
     *("roles", "proxies", "contents", "drill", "hand_edits"),
-    *("hosts", "backups", "migrate", "upgrade", "undo", "update"),
+    *("hosts", "backups", "migrate", "upgrade", "undo", "update", "rotate"),
 )
 
 

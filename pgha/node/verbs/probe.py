@@ -55,7 +55,7 @@ from pgha.node.postgres.server import (
 from pgha.node.postgres.sql import SqlFailed
 from pgha.node.state import Node, file_stamp, read_assignment, read_node
 from pgha.node.supervision import records, threads
-from pgha.protocol import paths
+from pgha.protocol import paths, rotation
 from pgha.protocol.container_limits import ContainerLimits
 from pgha.protocol.disk_space import FILLING_SHARE, GIB
 from pgha.protocol.proxy import VERSION_FILE as PROXY_VERSION_FILE
@@ -144,6 +144,18 @@ def periodic_report() -> Report | None:
     """Return the report for the monitor, from the shared session; None if that cannot give it."""
     report = probe(limit_s=PERIODIC_TIMEOUT_S, periodic=True)
     return None if report.postgres and not report.postgres.accepting else without_hints(report)
+
+
+def _unfinished_rotations(node: Node) -> tuple[str, ...]:
+    def has_content(file: Path) -> bool:
+        with contextlib.suppress(OSError):
+            return bool(file.stat().st_size)
+        return False
+
+    found = [rotation.SECRETS] * has_content(paths.OLD_SECRETS)
+    # With TLS=off or TLS_FILES, the CA that was about to be replaced is no longer in use.
+    keys = (paths.NEXT_AUTHORITY_KEY, paths.AUTHORITY_KEY)
+    return (*found, *[rotation.AUTHORITY] * (node.tls != "off" and all(map(has_content, keys))))
 
 
 def without_hints(report: Report) -> Report:
@@ -260,6 +272,7 @@ def _report_from_files(node: Node, found: Mapping[str, Any], *, offline: bool) -
         pause=pause.current(),
         drains=drains.read(),
         update=read_json(paths.UPDATE, UpdateRecord),
+        rotations=_unfinished_rotations(node),
         # For a stopped node, this is the helper container's image, whose version says nothing.
         major=upgrade_mark.major_of(paths.DATA) or (0 if offline else data.newest_major()),
         pooler_program=program.read_record() if node.pooler_port else None,

@@ -15,6 +15,7 @@ from pgha.commands.base import Secret
 from pgha.commands.standby_limits import STANDBY_MINIMUM_SETTINGS
 from pgha.messages.advice import inv
 from pgha.messages.errors import Refused
+from pgha.operations import own_passwords
 from pgha.operations.apply import pooler_changes
 from pgha.operations.apply.differences import (
     LOGIN_RULES,
@@ -98,6 +99,11 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, NodeDif
     require_directories_moved(pairs)
     require_changeable(pairs, provision.settings.postgres_version)
     require_safe_publishing(provision)
+    nodes, primary = [p.now for p in pairs.values()], state.primary.name if state.primary else ""
+    passwords = own_passwords.differing(provision.settings, nodes, primary)
+    own_passwords.require_none_replaced(
+        provision.settings, passwords, own_passwords.latest_record(nodes)
+    )
     cluster_wide = tuple(c for p in pairs.values() for c in cluster_wide_changes(p.now, p.wanted))
     require_no_data_in_containers(
         state, [name for name, pair in pairs.items() if cluster_wide or pair.stale]
@@ -123,7 +129,7 @@ def apply(state: ClusterState, provision: Provision, pairs: Mapping[str, NodeDif
     }
     pooled = [name for name, pooler in poolers.items() if not pooler.replaced]
     turns = (
-        *_password_and_limit_phases(state, provision, changes, limits),
+        *_password_and_limit_phases(state, provision, changes, limits, nodes),
         *_stopped_pgpool_phases(state, [n for n, cost in costs.items() if cost is not Cost.PGPOOL]),
         *pooler_changes.phases_before_nodes(poolers),
         *_read_balance_phases(state, provision, taken),
@@ -230,14 +236,20 @@ def restart(
 
 
 def _password_and_limit_phases(
-    state: ClusterState, provision: Provision, changes: tuple[Change, ...], limits: RetentionLimits
+    state: ClusterState,
+    provision: Provision,
+    changes: tuple[Change, ...],
+    limits: RetentionLimits,
+    nodes: Collection[ActualNode],
 ) -> Iterator[Phase]:
     """Yield the phases that change passwords and WAL retention limits.
 
     They run first, because a node without the right password could not rejoin after a restart.
     """
-    if any(c.will_be == "***" and c.name.endswith("_PASSWORD") for c in changes):
-        yield Phase(cluster_passwords(provision.settings), hold=True)
+    changed, every = {c.name for c in changes}, own_passwords.VARIABLES
+    if variables := [each for each in every if each in changed]:
+        due = every if own_passwords.is_interrupted(nodes) else variables
+        yield Phase(cluster_passwords(provision.settings, due), hold=True)
     if retention_steps(state, limits):
         yield Phase(lambda s: Plan(TITLE, stages(retention_steps(s, limits))))
 

@@ -33,6 +33,7 @@ FILES_TO_READ = (
     KNOWN_HOSTS,
     VERSION_FILE,
     PASSWORDS_BEGUN_FILE,
+    str(paths.ROTATION),
     monitoring.FILE,
     *CERTIFICATES,
     CA,

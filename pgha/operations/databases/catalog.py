@@ -14,7 +14,7 @@ from typing import Any
 
 from pgha.commands.postgres import valid_name
 from pgha.commands.probing import HEALTH_CHECK
-from pgha.commands.second_login import MARK, MIRRORS_ROLE, REPLACED_AT, second_login_name
+from pgha.commands.second_login import MARK, MIRRORS_ROLE, second_login_name
 from pgha.messages.advice import inv
 from pgha.messages.errors import Refused, Usage
 
@@ -121,7 +121,6 @@ class RoleEntry:
     expired: its VALID UNTIL has passed, so no password lets it log in.
     has_password: it has a password.
     no_connections: its CONNECTION LIMIT is 0.
-    replaced_at: the value of its setting REPLACED_AT, if it has one.
     rotation: for a second login, the state in its comment; otherwise None.
     mirrors: for a second login, the roles whose attributes and settings it has.
     used_in: the databases in which it owns something or has privileges.
@@ -137,7 +136,6 @@ class RoleEntry:
     expired: bool = False
     has_password: bool = True
     no_connections: bool = False
-    replaced_at: str | None = None
     rotation: str | None = None
     mirrors: tuple[str, ...] = ()
     used_in: tuple[str, ...] = ()
@@ -237,8 +235,6 @@ def query(*, sizes: bool = False) -> str:
   NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = r.oid) AS unused,
   ARRAY(SELECT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid) AS member_of,
   rolpassword IS NOT NULL AS has_password, rolconnlimit = 0 AND NOT rolsuper AS no_connections,
-  (SELECT split_part(c, '=', 2) FROM pg_db_role_setting, unnest(setconfig) c WHERE setdatabase = 0
-    AND setrole = r.oid AND starts_with(c, '{REPLACED_AT}=')) AS replaced_at,
   rotation,
   ARRAY(SELECT o.rolname FROM pg_auth_members JOIN pg_authid o ON o.oid = roleid
     WHERE rotation IS NOT NULL AND member = r.oid AND {MIRRORS_ROLE}) AS mirrors,

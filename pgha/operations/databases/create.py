@@ -28,7 +28,7 @@ from pgha.operations.databases.catalog import (
 )
 from pgha.operations.databases.logins import check_not_reserved, logins_of
 from pgha.operations.databases.psql import Psql, do_block
-from pgha.operations.databases.rotate import record_step, remove_second_login_stages
+from pgha.operations.databases.rotate import remove_second_login_stages
 from pgha.operations.plan import Plan, Stage, Step, stages
 from pgha.operations.poolers import wait_for_login_steps
 from pgha.programs.load.job import sort_order
@@ -107,7 +107,6 @@ def db_create(
     )
     if sets and owner in catalog.roles:
         planned += remove_second_login_stages(logins_of(catalog, owner), psql, state)
-        planned += stages(record_step([owner], psql) if wanted.new_password else None)
     title = f"Create the database {name}"
     if others:
         title = f"Create the databases {', '.join((name, *others))}"

@@ -6,9 +6,7 @@ together with the passwords that it describes.
 
 from __future__ import annotations
 
-import contextlib
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 
 from pgha.commands.second_login import PREFIX, second_login_name
@@ -91,24 +89,6 @@ class Logins:
         return f"{self.phase} {'second' if self.to_second else 'first'}"
 
 
-@dataclass(frozen=True)
-class PasswordAge:
-    """When an application's password was last replaced.
-
-    role: the role's name.
-    rotating: `user.rotate` has begun, and `--finish` has not completed.
-    replaced_at: when `user.rotate --finish`, `user.password`, `user.passwords` or `db.create
-        --new-password` last replaced the password, by the primary's clock; None if unknown.
-    login_differs: the second login lacks a change to the role's attributes or settings, which
-        `user.rotate ROLE --finish` copies.
-    """
-
-    role: str
-    rotating: bool
-    replaced_at: datetime | None
-    login_differs: bool = False
-
-
 def logins_of(catalog: Catalog, name: str) -> Logins:
     """Return the logins of an existing role. The passwords count for more than the comment."""
     role, second = catalog.roles[name], catalog.second_login(name)
@@ -135,19 +115,13 @@ def application_logins(catalog: Catalog, settings: Settings) -> list[Logins]:
     return [found for name in names if (found := logins_of(catalog, name)).has_password]
 
 
-def password_ages(catalog: Catalog, settings: Settings) -> tuple[PasswordAge, ...]:
-    """Return an entry for each application's role that can log in with a password."""
-    return tuple(
-        PasswordAge(each.name, each.is_under_way, _parse_time(each.role.replaced_at), each.differs)
+def usable_logins(catalog: Catalog, settings: Settings) -> list[Logins]:
+    """Return the logins of each application's role that can log in with a password."""
+    return [
+        each
         for each in application_logins(catalog, settings)
         if any(not login_obstacle(e) and e.has_password for e in (each.role, each.second) if e)
-    )
-
-
-def _parse_time(text: str | None) -> datetime | None:
-    with contextlib.suppress(ValueError):  # Not set, or edited by hand.
-        return datetime.fromisoformat(text or "").astimezone(UTC)
-    return None
+    ]
 
 
 def login_obstacle(role: RoleEntry) -> str:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from pgha.commands import docker, pgpool
 from pgha.commands.base import Command, Secret
 from pgha.commands.postgres import quote_identifier, quote_literal
-from pgha.commands.second_login import MARK, REPLACED_AT, mirror_block, second_login_name
+from pgha.commands.second_login import MARK, mirror_block, second_login_name
 from pgha.commands.session import NO_LOGGING_SQL
 from pgha.commands.synchronous_commit import NOT_WAITING_FOR_QUORUM
 from pgha.limits import SQL_S
@@ -37,7 +37,6 @@ from pgha.status.state import ClusterState, NodeState
 
 # Fails if a line of the file begins with the input.
 _NOT_LISTED = 'IFS= read -r it; export it; awk \'index($0, ENVIRON["it"]) == 1 {exit 1}\' "$1"'
-_NOW = """to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')"""
 _UNSEEN_CLIENTS = (
     "A client that connects only now and then, such as a cron job, may not have been noticed."
 )
@@ -284,7 +283,7 @@ def with_replacement(
     """
     if any(name not in catalog.roles for name in names):
         return plan  # Its first step refuses, so no login may be disabled before that.
-    first, last, replaced, notes = list[Stage](), list[Stage](), list[str](), list[str]()
+    first, last, notes = list[Stage](), list[Stage](), list[str]()
     seconds = catalog.second_logins()
     for name in names:
         logins = logins_of(catalog, seconds.get(name, name))
@@ -298,11 +297,7 @@ def with_replacement(
             notes.append(
                 f"The login {logins.second.name} is removed. Log in as {name} from now on."
             )
-        elif logins.is_under_way or name != logins.current:
-            continue
-        replaced.append(logins.name)
-    record = stages(record_step(replaced, psql) if replaced else None)
-    return replace(plan, stages=(*first, *plan.stages, *last, *record), notes=(*plan.notes, *notes))
+    return replace(plan, stages=(*first, *plan.stages, *last), notes=(*plan.notes, *notes))
 
 
 def with_deletion(plan: Plan, name: str, catalog: Catalog, psql: Psql, state: ClusterState) -> Plan:
@@ -344,11 +339,6 @@ def remove_second_login_stages(
     return stages(disable_step(back, psql), *logout, _drop_step(back, psql))
 
 
-def record_step(names: Sequence[str], psql: Psql) -> Step:
-    """Return the step which records that these roles' passwords have just been replaced."""
-    return psql.step("Record the time of the change", psql.script("".join(map(_record_sql, names))))
-
-
 def _logout_stages(login: str, psql: Psql, state: ClusterState) -> Iterator[Stage]:
     """Yield the stages that make every server forget a removed password, and check that it has."""
     drop = verb(verbs.DoorUserDrop(login))
@@ -382,16 +372,15 @@ def _unlisted_step(login: str, node: str, state: ClusterState) -> Step:
 
 
 def _settle_steps(logins: Logins, psql: Psql) -> Iterator[Step]:
-    """Yield the last steps of a rotation. The new state and the time commit together."""
-    record = _record_sql(logins.name)
+    """Yield the last steps of a rotation."""
     if not logins.to_second:
-        yield _drop_step(logins, psql, record)
+        yield _drop_step(logins, psql)
         return
     text = do_block(mirror_block(logins.name)) + _state_sql(replace(logins, phase=Phase.SETTLED))
-    yield psql.step(f"Record that {logins.new} is in use", psql.script(text + record))
+    yield psql.step(f"Record that {logins.new} is in use", psql.script(text))
 
 
-def _drop_step(logins: Logins, psql: Psql, also: str = "") -> Step:
+def _drop_step(logins: Logins, psql: Psql) -> Step:
     """Return the step that drops the second login. It owns what it made after SET ROLE NONE."""
     assert logins.second is not None
     role, second = map(quote_identifier, (logins.name, logins.second.name))
@@ -399,7 +388,7 @@ def _drop_step(logins: Logins, psql: Psql, also: str = "") -> Step:
     return psql.step(
         f"Drop the login {logins.second.name}",
         *(psql.script(disown, database=name) for name in logins.second.used_in),
-        psql.script(f"{disown}DROP ROLE {second};\n{also}"),
+        psql.script(f"{disown}DROP ROLE {second};\n"),
     )
 
 
@@ -431,11 +420,6 @@ def _servers(state: ClusterState) -> list[NodeState]:
 def _state_sql(logins: Logins) -> str:
     second = quote_identifier(second_login_name(logins.name))
     return f"COMMENT ON ROLE {second} IS '{MARK}{logins.state}';\n"
-
-
-def _record_sql(name: str) -> str:
-    statement = f"format('ALTER ROLE %I SET {REPLACED_AT} = %L', {quote_literal(name)}, {_NOW})"
-    return do_block(f"BEGIN EXECUTE {statement}; END")
 
 
 def _names(roles: Sequence[Logins]) -> str:

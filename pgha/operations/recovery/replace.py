@@ -274,3 +274,4 @@ def _with_shared_settings(
     for path in (str(each.known) for each in paths.REPOSITORIES.values()):
         if path in shared_config.backups:
             yield File(path, Secret(shared_config.backups[path]))
+    yield from (File(path, Secret(text)) for path, text in shared_config.rotation.items())

@@ -22,7 +22,7 @@ from pgha.operations.apply.rolling import needs_every_node
 from pgha.operations.drill import plan as drill
 from pgha.operations.effects import Impact
 from pgha.operations.failover.switchover import lost_slots_warning
-from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
+from pgha.operations.plan import Plan, part_step, stages
 from pgha.operations.policies import UPDATE, require_preconditions
 from pgha.operations.restore.times import duration_s
 from pgha.protocol.releases import parse_release
@@ -128,11 +128,6 @@ def require_all_hosts(state: ClusterState) -> None:
         raise Refused(message, next=inv("status"), unchanged=True)
 
 
-def step(title: str, state: ClusterState) -> Step:
-    """Return a step that stands for a part of the update, which is planned when it begins."""
-    return unchecked_step(title, state.topology.home, Run(()))
-
-
 def nodes_title(names: Sequence[str]) -> str:
     return f"Update {', then '.join(names)}"
 
@@ -166,7 +161,7 @@ def plan_update(
     slots = lost_slots_warning(state.primary) if followers else ""
     return Plan(
         f"Update {state.topology.cluster}{': ' * bool(summary)}{summary}",
-        stages(*(step(each, state) for each in titles)),
+        stages(*(part_step(each, state) for each in titles)),
         loses=f"{_downtime(state)} {slots}".strip(),
         notes=tuple(limits(state, settings, has_check=has_check)),
         impact=Impact.SWITCHOVER if followers else Impact.RESTART,
@@ -178,7 +173,7 @@ def plan_resumption(state: ClusterState, settings: Settings, *, has_check: bool)
     note = "Clients that lost their sessions before the interruption were not watched."
     return Plan(
         f"Finish the interrupted update of {state.topology.cluster}",
-        stages(step("Continue from where it has stopped", state)),
+        stages(part_step("Continue from where it has stopped", state)),
         notes=(*limits(state, settings, has_check=has_check), note),
     )
 
@@ -189,7 +184,7 @@ def plan_return(state: ClusterState, notes: Sequence[str]) -> Plan:
     slots = lost_slots_warning(state.primary) if state.primary and not is_alone else ""
     return Plan(
         f"Return {state.topology.cluster} to its previous image",
-        stages(step(RETURN_TITLE, state)),
+        stages(part_step(RETURN_TITLE, state)),
         loses=" ".join(filter(None, (_downtime(state), slots, *notes))),
         impact=Impact.RESTART if is_alone else Impact.SWITCHOVER,
     )

@@ -6,6 +6,7 @@ agent does not load its X.509 part.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -51,12 +52,17 @@ class CertificateInfo:
     begins: datetime = field(default=datetime.min.replace(tzinfo=UTC), compare=False)
 
 
-def create_authority(cluster: str, now: datetime) -> IssuedCertificate:
-    """Create a CA that can sign the certificates of a cluster's nodes, but no other CA."""
+def create_authority(cluster: str, now: datetime, *, succeeds: bool = False) -> IssuedCertificate:
+    """Create a CA that can sign the certificates of a cluster's nodes, but no other CA.
+
+    succeeds: clients will have it beside an earlier CA. It then gets a name of its own, because
+        some of them look a root up by its name alone.
+    """
     from cryptography import x509
 
     key = _new_key()
-    name = _common_name(f"pgha {cluster}"[:_MAX_COMMON_NAME_LENGTH])
+    suffix = f" {now:%Y%m%dT%H%M%SZ}" * succeeds
+    name = _common_name(f"pgha {cluster}"[: _MAX_COMMON_NAME_LENGTH - len(suffix)] + suffix)
     usage = _key_usage(signs_certificates=True)
     builder = (
         _new_builder(name, name, key, now, AUTHORITY_LIFETIME)
@@ -89,7 +95,7 @@ def issue(
     from cryptography import x509
     from cryptography.x509.oid import ExtendedKeyUsageOID
 
-    parent = x509.load_pem_x509_certificate(authority.certificate.encode())
+    parent = x509.load_pem_x509_certificate((own_root(authority) or authority.certificate).encode())
     signer, key = _read_key(authority.key), _new_key()
     above = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
     purposes = x509.ExtendedKeyUsage(
@@ -112,6 +118,25 @@ def issue(
         )
     )
     return _sign_certificate(builder, key, signer)
+
+
+def split_certificates(text: str) -> tuple[str, ...]:
+    """Return the certificates of a PEM file, each as PEM."""
+    return tuple(re.findall(r"(?s)-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----\n", text))
+
+
+def own_root(authority: IssuedCertificate) -> str:
+    """Return the root that belongs to the CA's key; "" if there is none.
+
+    ca.crt has two roots while the CA changes.
+    """
+    from cryptography import x509
+
+    public = _read_key(authority.key).public_key() if authority.key.reveal() else None
+    roots = split_certificates(authority.certificate)
+    return next(
+        (r for r in roots if x509.load_pem_x509_certificate(r.encode()).public_key() == public), ""
+    )
 
 
 def parse_certificate(certificate: str) -> CertificateInfo:

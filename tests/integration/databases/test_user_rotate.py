@@ -16,9 +16,10 @@ from urllib.parse import unquote, urlsplit
 import pytest
 
 from pgha import Cluster
-from pgha.cluster.procedures.databases.rotate import read_password_ages
+from pgha.cluster.procedures.databases.catalog import psql_on_primary, read_catalog
 from pgha.cluster.procedures.migration.move import _roles_without_password
 from pgha.commands.second_login import second_login_name
+from pgha.operations.databases.logins import usable_logins
 from pgha.protocol import paths
 from pgha.settings.allow import quote_role
 from pgha.waiting import wait_until
@@ -89,9 +90,10 @@ class Site:
     def rotate(self, *words, check=0):
         return self.cluster.inv("user.rotate", *words, "--json", check=check).json
 
-    def ages(self):
+    def role_logins(self):
         with Cluster.load(str(self.cluster.env), environ={}) as opened:
-            return {each.role: each for each in read_password_ages(opened._context)}
+            catalog = read_catalog(opened._context, psql_on_primary(opened._context))
+            return {each.name: each for each in usable_logins(catalog, opened.settings)}
 
     @contextmanager
     def session(self, login, at):
@@ -181,7 +183,7 @@ def test_repeating_the_first_step_keeps_the_url_and_other_commands_know_it(site)
     assert f"//{SECOND}@" in inv("dsn", "shop", "--user", "shop").stdout
     assert f"//{SECOND}:PASSWORD@" in inv("db.create", "shop").stderr
     assert "second login" in inv("user.delete", SECOND, check=3).stderr
-    assert (site.ages()["shop"].rotating, site.ages()["shop"].replaced_at) == (True, None)
+    assert site.role_logins()["shop"].is_under_way
 
 
 def test_ownership_and_privileges_are_the_roles_also_after_a_dump_and_load(site):
@@ -235,8 +237,8 @@ def test_an_interrupted_finish_is_completed_after_a_switchover(site):
     site.assert_rejected(old)
     site.assert_is_shop(new)
     assert site.rotate("shop", "--finish")["steps"] == []
-    age = site.ages()["shop"]
-    assert (age.rotating, age.login_differs, bool(age.replaced_at)) == (False, False, True)
+    logins = site.role_logins()["shop"]
+    assert (logins.is_under_way, logins.differs) == (False, False)
     assert site.sql("SELECT session_user", "--user", "shop").stdout.split()[-1] == "shop"
     assert site.value("SELECT shobj_description('shop'::regrole, 'pg_authid')") == "ours"
 
@@ -244,10 +246,10 @@ def test_an_interrupted_finish_is_completed_after_a_switchover(site):
 def test_a_later_change_of_the_role_is_reported_and_copied(site):
     site.sql("ALTER ROLE shop SET lock_timeout = '3s'")
     assert "user.rotate" in site.cluster.inv("user.list").stderr
-    assert site.ages()["shop"].login_differs
+    assert site.role_logins()["shop"].differs
     site.rotate("shop", "--finish")
     assert site.run(site.logins[1], "SHOW lock_timeout", at=["proxy"]) == {"proxy": "3s"}
-    assert not site.ages()["shop"].login_differs
+    assert not site.role_logins()["shop"].differs
 
 
 def test_the_next_rotation_returns_to_the_role_and_force_ends_old_sessions(site):
@@ -287,9 +289,7 @@ def test_all_takes_odd_names_and_resumes_and_other_commands_remove_the_second_lo
     site.assert_rejected((ODD, "its password"))
 
     inv("user.delete", ODD)
-    before = site.ages()["reports"].replaced_at
     inv("user.password", "reports", "another password")
-    assert site.ages()["reports"].replaced_at > before
     assert site.run(("reports", "another password"), "SELECT 1", at=["proxy"]) == {"proxy": "1"}
     site.logins.append(login_in(inv("db.create", "shop", "--new-password", "--json").json["url"]))
     site.assert_is_shop(site.logins[-1])
@@ -331,7 +331,7 @@ def test_attributes_and_a_default_role_carry_over(site):
     expiry = "SELECT extract(year FROM rolvaliduntil) FROM pg_roles WHERE rolname = 'pgha_as_boss'"
     assert site.value(expiry) == "2999"
     print(site.cluster.inv("user.rotate", "--all", "--finish").stderr)
-    assert not any(each.login_differs or each.rotating for each in site.ages().values())
+    assert not any(each.differs or each.is_under_way for each in site.role_logins().values())
     with Cluster.load(str(site.cluster.env), environ={}) as opened:
         move = SimpleNamespace(databases=[SimpleNamespace(name="shop")])
         assert _roles_without_password(opened._context, move) == []
@@ -347,7 +347,7 @@ def test_with_a_node_down_a_rotation_starts_but_stays_unfinished(site):
     assert "not finished" in site.rotate("shop", "--finish", "--force")["notes"][-1]
     site.assert_rejected(old, at=["proxy", "node-2 pgpool"])
     cluster.reset_to_healthy()
-    assert site.ages()["shop"].rotating
+    assert site.role_logins()["shop"].is_under_way
     site.rotate("shop", "--finish")
     site.assert_rejected(old)
     works = dict.fromkeys(site.ways, AS_SHOP)

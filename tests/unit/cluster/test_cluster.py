@@ -11,6 +11,7 @@ import pytest
 
 from pgha.cluster.cluster import Cluster
 from pgha.cluster.env_source import Source
+from pgha.cluster.procedures.rotate import passwords
 from pgha.cluster.verbs import UPSTREAM_UNREACHABLE, VerbError
 from pgha.cluster.world import RealWorld
 from pgha.commands.base import Command, Secret
@@ -23,6 +24,7 @@ from pgha.messages.errors import Failed, Refused, Unreachable
 from pgha.operations.conditions import always_true
 from pgha.operations.execute import Listener
 from pgha.operations.plan import Plan, Step, verb
+from pgha.operations.users import cluster_passwords
 from pgha.protocol import verbs
 from pgha.protocol.report import Role
 from pgha.settings.load import parse
@@ -257,6 +259,14 @@ def with_env_file(site: FakeCluster, file: Path) -> None:
     site.cluster._context.source = Source.of(str(file), environ={}, cwd=file.parent)
 
 
+@pytest.fixture
+def all_passwords_differ(monkeypatch):
+    monkeypatch.setattr(
+        passwords, "_plan_real_changes", lambda _, s, now: cluster_passwords(s)(now)
+    )
+
+
+@pytest.mark.usefixtures("all_passwords_differ")
 def test_new_passwords_are_saved_in_the_env_file_before_any_node_gets_them(tmp_path: Path) -> None:
     """If the command failed at its first step, passwords known only to the nodes would be lost."""
     site, file = FakeCluster(), tmp_path / "prod.env"
@@ -276,6 +286,7 @@ def test_env_file_is_unchanged_if_an_unreachable_node_blocks_new_passwords(tmp_p
     assert "PASSWORD" not in file.read_text()
 
 
+@pytest.mark.usefixtures("all_passwords_differ")
 def test_a_dry_run_writes_no_password(tmp_path: Path) -> None:
     site, file = FakeCluster(), tmp_path / "prod.env"
     with_env_file(site, file)

@@ -25,6 +25,7 @@ def test_only_these_commands_depart_from_the_usual_checks():
         "apply": USUAL | {Check.UNDRAINED},
         "restart": USUAL | {Check.UNDRAINED},
         "passwords": USUAL | {Check.UNDRAINED},
+        "rotate": USUAL | {Check.UNDRAINED},
         "update": USUAL | {Check.UNDRAINED},
     }
 

@@ -57,6 +57,7 @@ def test_problems_that_only_commands_find_promise_no_alert():
     found = {code for code, effect, _, _ in rows() if effect == "unmonitored"}
     of_the_env_file = {"default-passwords", "other-password", "env-file-open"}
     others = {"host-lost", "proxy-outdated", "proxy-unchecked", "update-unfinished"}
+    others |= {"rotation-unfinished", "ca-changing"}
     assert found == others | of_the_env_file
 
 

@@ -57,7 +57,9 @@ def recover_repository(
     step = unchecked_step(f"Copy {len(files):,} files, {format_size(total)}", home, Run(()))
     notes = (
         f"Set {name}={into} in the env file, with new credentials. Then check: inv backups",
-        "If the hosts are lost or cannot be trusted: inv setup --to latest",
+        "If the hosts are lost: inv setup --to latest",
+        "If they were broken into, restore without their keys, on fresh hosts: inv setup --from "
+        f"backup:{provision.topology.cluster}",
     )
     plan = Plan(
         f"Recover the repository as of {format_utc_time(moment)}", stages(step), notes=notes

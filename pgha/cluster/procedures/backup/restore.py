@@ -16,6 +16,7 @@ from pgha.cluster.lost_cluster import is_still_running, read_descriptions
 from pgha.cluster.procedures.backup.restore_points import repeated_name_remark
 from pgha.cluster.procedures.provision.create import CreationPlanner, create_with_planner
 from pgha.cluster.repository import is_cluster_lost
+from pgha.cluster.rotation_guard import require_current_env_file
 from pgha.cluster.verbs import VerbError
 from pgha.commands.base import Command
 from pgha.limits import DOCKER_S
@@ -117,7 +118,8 @@ def recreate(
 
     made = create_from_backup(context, plan_creation, dry_run, confirm)
     note = (
-        "Applications keep their passwords and their CA file. Their address: inv dsn"
+        "Applications keep their passwords and their CA file. Their address: inv dsn. If the "
+        "lost hosts were broken into, the intruder has that CA's key: inv rotate --ca"
         if keys
         else f"{why_new}, so the certificate authority is new. For logins without TLS, re-enter "
         "the passwords: inv user.passwords"
@@ -367,7 +369,8 @@ def in_place(
 ) -> Outcome:
     """Restore a cluster that still has nodes: stage the data beside the current data, then swap."""
     source = replace(source, term=source.term + plans.SPARE_TERMS)
-    where = plans.choose_layout(access.whole(patient=True), source, deletes=deletes)
+    require_current_env_file(access, state := access.whole(patient=True))
+    where = plans.choose_layout(state, source, deletes=deletes)
     prepare = partial(plans.plan_staging, provision=access.provision, source=source, where=where)
     swap = partial(plans.plan_swap, provision=access.provision, source=source, where=where)
     tidied = partial(_unstage_on_error, access, "" if dry_run else where.node)

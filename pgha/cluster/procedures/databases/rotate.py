@@ -28,9 +28,7 @@ from pgha.operations.databases import rotate as plans
 from pgha.operations.databases.catalog import TEMPLATES, Catalog, check_name
 from pgha.operations.databases.logins import (
     Logins,
-    PasswordAge,
     Phase,
-    password_ages,
     usual_database,
 )
 from pgha.operations.databases.psql import Psql
@@ -105,17 +103,6 @@ class _Start:
     issues: Sequence[plans.Issue]
     kept: Sequence[Logins]
     strings: Mapping[str, ConnectionStrings]
-
-
-def read_password_ages(
-    context: Context, state: ClusterState | None = None
-) -> tuple[PasswordAge, ...]:
-    """Return when each application's password was last replaced, from the primary.
-
-    Raises Refused without a primary, and Failed if the query fails.
-    state: the cluster's state; None: observe the nodes now.
-    """
-    return password_ages(read_catalog(context, psql_on_primary(context, state)), context.settings)
 
 
 def start(

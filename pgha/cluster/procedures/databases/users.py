@@ -11,7 +11,6 @@ from pgha.cluster.procedures.databases.catalog import psql_on_primary, query_val
 from pgha.commands import scram
 from pgha.commands.base import Secret, secret
 from pgha.commands.postgres import quote_literal
-from pgha.messages.errors import Refused, Usage
 from pgha.operations import policies, users
 from pgha.operations.databases import rotate
 from pgha.operations.databases.catalog import TEMPLATES, Right, check_name
@@ -22,8 +21,6 @@ from pgha.operations.execute import Outcome
 from pgha.operations.plan import Plan
 from pgha.status.logins import remove_expiry_command
 from pgha.status.state import ClusterState
-
-_CLUSTER_PASSWORD_VARIABLES = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
 
 
 def create_role(
@@ -121,27 +118,3 @@ def delete_role(context: Context, name: str, *, dry_run: bool) -> Outcome:
         return rotate.with_deletion(planned, name, read_catalog(context, psql), psql, state)
 
     return context.changing.change(policies.USER_DELETE, plan, dry_run=dry_run, hold=False)
-
-
-def renew_cluster_passwords(context: Context, *, dry_run: bool) -> Outcome:
-    """Replace default passwords in the env file, then apply the file's passwords to the nodes."""
-    source = context.source
-    if source is None:
-        raise Usage("Cannot save new passwords: no env file is in use.")
-    if shell := " ".join(name for name in _CLUSTER_PASSWORD_VARIABLES if name in source.overridden):
-        raise Refused(
-            f"Your shell exports {shell}, which overrides {source.shown}.",
-            next=f"unset {shell}",
-            unchanged=True,
-        )
-    settings, values = source.renewed(context.settings)
-
-    def operation(state: ClusterState) -> Plan:
-        plan = users.cluster_passwords(settings)(state)
-        if not dry_run:
-            # Write the file first: if the command were interrupted, a password known only to the
-            # nodes would be lost.
-            source.write(values)
-        return replace(plan, notes=(*plan.notes, source.told(values, dry_run=dry_run)))
-
-    return context.changing.change(policies.PASSWORDS, operation, dry_run=dry_run)

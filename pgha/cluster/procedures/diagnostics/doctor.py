@@ -16,6 +16,7 @@ from pgha.cluster.attempts import with_escalation
 from pgha.cluster.context import Context
 from pgha.cluster.env_source import password_exposure_problems
 from pgha.cluster.procedures.diagnostics.history import read_history
+from pgha.cluster.procedures.rotate.remaining import check_rotation
 from pgha.cluster.proxy_survey import with_proxy_problems
 from pgha.history.drills import PASSED, decisive_result
 from pgha.images.inputs import debian_testing_warning
@@ -45,6 +46,7 @@ def doctor(context: Context) -> Checkup:
     )
     exposures = tuple(password_exposure_problems(context.settings, context.source))
     production = (*facts.production, *_check_space(context, state), *_check_drill(context, state))
+    production = (*production, *check_rotation(context, state))
     facts = replace(facts, exposures=exposures, production=production)
     facts = with_missing_fix_advice(facts, state, context.settings)
     return run_checks(replace(facts, updates=(*facts.updates, *_check_hosts(context))))

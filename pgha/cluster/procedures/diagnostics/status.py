@@ -20,6 +20,7 @@ from pgha.status.certificates import expiring_certificate_problems
 from pgha.status.document import Status
 from pgha.status.escalation import RESTORE
 from pgha.status.notices import password_mismatch_problems, unapplied_settings_problems
+from pgha.status.rotation import unfinished_rotation_problems
 from pgha.status.updates import unfinished_update_problems
 
 
@@ -51,6 +52,7 @@ def status(context: Context, *, patient: bool) -> Status:
         *password_exposure_problems(settings, context.source),
         *unapplied_settings_problems(seen.state, access.provision.fingerprint),
         *unfinished_update_problems(seen.state),
+        *unfinished_rotation_problems(seen.state),
         *password_mismatch_problems(seen.state, own),
         *expiring_certificate_problems(seen.state, time.time()),
         *check_vulnerabilities(access.reach, seen.state),

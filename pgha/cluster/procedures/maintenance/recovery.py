@@ -14,6 +14,7 @@ from pgha.cluster.context import Context
 from pgha.cluster.local_proxies import with_proxies
 from pgha.cluster.procedures.provision.swarm import firewall_plan
 from pgha.cluster.repository_guard import check_repository_before_rebuild
+from pgha.cluster.rotation_guard import require_current_env_file
 from pgha.cluster.verbs import VerbError
 from pgha.messages.advice import inv
 from pgha.operations import policies
@@ -103,6 +104,7 @@ def survey_if_volumes_unreadable(access: ClusterAccess, state: ClusterState) -> 
 
 def _plan_node_rebuild(access: ClusterAccess, state: ClusterState, site: Site, name: str) -> Plan:
     reach, provision = access.reach, access.provision
+    require_current_env_file(access, state)
     shared_config = read_shared_config(reach, access.topology, primary_to_follow(state).name)
     cluster_secrets = with_new_keys(
         shared_config.cluster_secrets, access.settings, access.topology, name

@@ -19,6 +19,7 @@ from pgha.cluster.procedures.maintenance.upgrade_rehearsal import (
     read_owner_code,
     rehearse,
 )
+from pgha.cluster.rotation_guard import require_current_env_file
 from pgha.commands import scram
 from pgha.commands.base import Secret
 from pgha.commands.postgres import quote_literal
@@ -259,6 +260,8 @@ def _roll_back_or_finish(context: Context, error: Failed | KeyboardInterrupt) ->
 def _roll_back(
     context: Context, progress: UpgradeProgress, *, dry_run: bool, confirm: Confirm | None
 ) -> Outcome:
+    if progress.opened:
+        require_current_env_file(context.access, context.access.whole(patient=True))
     plan = partial(
         rollback.plan_rollback, provision=context.access.provision, stamp=progress.mark.stamp
     )

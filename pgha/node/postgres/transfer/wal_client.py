@@ -113,17 +113,25 @@ class IncomingStream:
 
 @contextlib.contextmanager
 def ask(
-    node: Node, source: str, timeline: int = 0, lsn: int = 0, most: int = 0, *, wants: str = ""
+    node: Node,
+    source: str,
+    timeline: int = 0,
+    lsn: int = 0,
+    most: int = 0,
+    *,
+    wants: str = "",
+    secret: bytes = b"",
 ) -> Iterator[IncomingStream]:
     """Request the WAL that node `source` has after (timeline, lsn) from its agent.
 
     most: the maximum number of segments, if that agent supports such a limit.
     wants: instead of WAL, request `roles` (those that its Pgpool-II knows) or `own passwords`
         (those of the cluster's own roles).
+    secret: the key to sign with, instead of this node's current one.
 
     Raises Failed("no-courier") if the agent does not respond; nothing has been read then.
     """
-    secret, nonce = key(), secrets.token_bytes(NONCE_BYTES)
+    secret, nonce = secret or key(), secrets.token_bytes(NONCE_BYTES)
     encrypts = node.connects_with_tls
     request = {
         "cluster": node.cluster,

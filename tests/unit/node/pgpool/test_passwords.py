@@ -11,8 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from pgha.commands import pgpool
+from pgha.node.errors import Failed
+from pgha.node.pgpool import key_change
 from pgha.node.pgpool import passwords as door_roles
 from pgha.protocol import paths
+from pgha.protocol.key_ring import key_id
 
 
 @pytest.fixture(autouse=True)
@@ -79,3 +83,22 @@ def test_a_change_is_not_undone_by_a_node_that_the_command_has_not_reached_yet(
     assert door_roles.read_versioned() == (4, "app:AESx\n")
     os.utime(place / "pool_passwd", (time.time() + clock_s,) * 2)
     assert door_roles.adopt_if_newer(5, roles, rather=True)
+
+
+def test_a_file_with_another_key_is_not_adopted(place, monkeypatch):
+    monkeypatch.setattr(pgpool, "KEY_FILE", place / "pgpoolkey")
+    (place / "pgpoolkey").write_text("own")
+    with pytest.raises(Failed, match="another key"):
+        door_roles.adopt_if_newer(2, "app:AESx\n", key_id("other"), rather=True)
+    assert door_roles.adopt_if_newer(2, "app:AESx\n", key_id("own"), rather=True)
+
+
+@pytest.mark.parametrize(("key", "entry"), [("old", "AESold"), ("new", "AESnew")])
+def test_after_a_crash_in_a_key_change_the_passwords_match_the_key(place, monkeypatch, key, entry):
+    monkeypatch.setattr(pgpool, "KEY_FILE", place / "pgpoolkey")
+    monkeypatch.setattr(key_change, "_ENCRYPTED_FILES", (place / "pool_passwd",))
+    (place / "pgpoolkey").write_text(key)
+    (place / "pool_passwd").write_text("app:AESold\n")
+    (place / f"pool_passwd.{key_id('new')}").write_text("app:AESnew\n")
+    key_change.finish()
+    assert door_roles.read_versioned()[1] == f"app:{entry}\n"

@@ -63,7 +63,9 @@ def test_client_reuses_its_connection_and_does_not_block_a_second_client():
         threads.append(threading.current_thread())
         return ACCESS
 
-    threading.Thread(target=login_service.serve, args=(listener, "k", source), daemon=True).start()
+    threading.Thread(
+        target=login_service.serve, args=(listener, lambda: ("k",), source), daemon=True
+    ).start()
     with closing(login_service.Client()) as first, closing(login_service.Client()) as second:
         for client in (first, first, second):
             assert client.fetch(listener.getsockname(), "k", []) == ACCESS

@@ -335,7 +335,9 @@ def test_login_service_requires_the_poolers_key():
         return ACCESS
 
     key, address = login_service.poolers_key(b"the agents'"), listener.getsockname()
-    threading.Thread(target=login_service.serve, args=(listener, key, source), daemon=True).start()
+    threading.Thread(
+        target=login_service.serve, args=(listener, lambda: ("next", key), source), daemon=True
+    ).start()
     with contextlib.closing(login_service.Client()) as client:
         assert client.fetch(address, key, [("shop", "ann")]) == ACCESS
         with pytest.raises(Failed):

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from datetime import UTC, datetime
-
 import pytest
 
 from pgha import Refused, Secret, Usage
@@ -15,10 +12,9 @@ from pgha.operations.databases.catalog import Catalog, DatabaseEntry, Right, Rol
 from pgha.operations.databases.create import check
 from pgha.operations.databases.login_clients import Sighting, name_clients
 from pgha.operations.databases.logins import (
-    PasswordAge,
     Phase,
     logins_of,
-    password_ages,
+    usable_logins,
     usual_database,
 )
 from pgha.operations.databases.psql import Psql
@@ -144,41 +140,35 @@ def test_finish_drops_the_second_login_only_if_it_is_the_old_one_and_all_nodes_a
 
 
 @pytest.mark.parametrize(
-    ("catalog", "names", "unchanged", "drops", "records"),
+    ("catalog", "names", "unchanged", "drops"),
     [
-        (catalog_of(RoleEntry("shop")), ["shop"], [], False, True),
-        (catalog_of(RoleEntry("shop")), ["shop"], ["shop"], False, False),
-        (rotating("both second"), ["shop"], [], True, True),
-        (rotating("both second"), ["shop"], ["shop"], False, False),
-        (rotating("both second"), ["shop", SECOND], [], False, False),
-        (rotating("both second"), ["shop", "misspelled"], [], False, False),
-        (rotating("settled second", first=False), [SECOND], [], False, True),
-        (rotating("finishing first", second=False), ["shop"], ["shop"], True, True),
+        (catalog_of(RoleEntry("shop")), ["shop"], [], False),
+        (catalog_of(RoleEntry("shop")), ["shop"], ["shop"], False),
+        (rotating("both second"), ["shop"], [], True),
+        (rotating("both second"), ["shop"], ["shop"], False),
+        (rotating("both second"), ["shop", SECOND], [], False),
+        (rotating("both second"), ["shop", "misspelled"], [], False),
+        (rotating("settled second", first=False), [SECOND], [], False),
+        (rotating("finishing first", second=False), ["shop"], ["shop"], True),
     ],
 )
-def test_another_password_for_the_role_removes_its_second_login(
-    catalog, names, unchanged, drops, records
-):
+def test_another_password_for_the_role_removes_its_second_login(catalog, names, unchanged, drops):
     plain = users.user_passwords(SETTINGS, dict.fromkeys(names, Secret("sesame")))(STATE)
     titles = rotate.with_replacement(plain, names, unchanged, catalog, PSQL, STATE).titles
     assert (f"Drop the login {SECOND}" in titles) is drops
-    assert ("Record the time of the change" in titles) is records
 
 
-def test_password_ages_cover_the_applications_roles_that_can_log_in():
+def test_usable_logins_cover_the_applications_roles_that_can_log_in():
     roles = rotating("settled second", first=False).roles
     catalog = catalog_of(
-        replace(roles["shop"], replaced_at="2027-01-05T18:00:00.000000Z"),
+        roles["shop"],
         roles[SECOND],
         *map(RoleEntry, ("postgres", "replication", "pgha_drill")),
-        RoleEntry("blog", replaced_at="yesterday"),
+        RoleEntry("blog"),
         RoleEntry("locked", login=False),
         RoleEntry("local", has_password=False),
     )
-    assert password_ages(catalog, SETTINGS) == (
-        PasswordAge("blog", False, None),
-        PasswordAge("shop", False, datetime(2027, 1, 5, 18, tzinfo=UTC)),
-    )
+    assert [each.name for each in usable_logins(catalog, SETTINGS)] == ["blog", "shop"]
 
 
 def test_the_url_names_a_database_that_the_role_may_use():

@@ -1,0 +1,1 @@
+"""`rotate` and `passwords`: replace the secrets that pgha has made."""
