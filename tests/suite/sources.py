@@ -35,7 +35,7 @@ _DOCTOR = (
 )
 _DRILL = "i/failover/test_drill*.py lab/test_drill.py"
 _UPDATE = "i/images/test_*update*.py lab/test_update.py"
-_ROTATE = "i/security/test_rotate.py lab/test_rotate.py"
+_ROTATE = "i/security/test_rotate*.py lab/test_rotate.py"
 _SWARM = "lab/test_init.py lab/test_neighbours.py lab/test_rented.py"
 _MANUAL = "i/cli/test_documents.py i/cli/test_examples.py i/cli/test_runbooks.py"
 

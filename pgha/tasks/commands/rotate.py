@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from invoke.context import Context
 
+from pgha.messages.errors import Usage
 from pgha.tasks.session import Session, Work
 from pgha.tasks.task import Group, cluster_task
 
@@ -42,11 +43,13 @@ def rotate(
     and join tokens. It ends the sessions that used them, and verifies that the old values are
     rejected. Then it lists the secrets that only you can replace.
     """
+    if finish and not ca:
+        raise Usage("--finish goes with --ca. To finish an interrupted rotation, repeat it.")
 
     def work(session: Session) -> Rotation:
         how = session.options
         with session.cluster() as cluster:
-            if ca or finish:
+            if ca:
                 found = cluster.rotate_ca(finish=finish, dry_run=how.dry_run, confirm=how.confirm)
             else:
                 found = cluster.rotate(dry_run=how.dry_run, confirm=how.confirm)

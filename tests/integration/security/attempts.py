@@ -45,7 +45,8 @@ def as_agent_key(secret):
     with socket.create_connection((backend, 5439), 10) as agent:
         signed = agent.recv(32) + b"\0" + json.dumps([*fields.values(), "roles"]).encode()
         proof = hmac.digest(secret.encode(), signed, "sha256").hex()
-        request = {**fields, "wants": "roles", "encrypted": True, "mac": proof}
+        request = {**fields, "wants": "roles", "mac": proof}
+        request |= {"encrypted": True} if node.get("tls") == "required" else {}
         agent.sendall(json.dumps(request).encode() + b"\n")
         if agent.recv(1):
             yield "agent's key"
