@@ -207,7 +207,7 @@ def test_afterwards_a_node_is_rebuilt_and_an_earlier_backup_is_restored(shop):
     shop.inv("rotate", "--ca")
 
     docker("rm", "-f", shop.container("node-1"))
-    subprocess.run(("rm", "-r", shop.directory / "volumes" / "standby"), check=True)
+    subprocess.run(("rm", "-r", shop.directory / "volumes/standby/postgresql/data"), check=True)
     shop.inv("recovery", "--node", "node-1", "--force", "--yes")
     shop.inv("rotate", "--ca", "--finish", "--yes")
     assert shop.verifies(shop.url, shop.ca_file.read_text()) == [True] * 3
