@@ -25,13 +25,19 @@ from pgha.settings.env_warnings import default_password_warning, public_password
 from pgha.settings.envfile import Assignment, parse_assignments
 from pgha.settings.load import exists, file_text, find, parse, project_directory
 from pgha.settings.mistakes import usage_error
-from pgha.settings.resolution import Overrides, overridden_variables, process_environment
+from pgha.settings.resolution import (
+    Overrides,
+    overridden_variables,
+    process_environment,
+    resolve_variables,
+)
 from pgha.settings.secrets_command import with_secrets
 from pgha.settings.server_settings import NO_SERVER_SETTINGS, ServerSettings
 from pgha.settings.topology import topology
 from pgha.settings.variables import BY_NAME, Settings
 
 READABLE_BY_OTHERS = stat.S_IRGRP | stat.S_IROTH
+_PASSWORDS = ("POSTGRES_PASSWORD", "REPLICATION_PASSWORD", "PCP_PASSWORD")
 
 
 @dataclass(frozen=True)
@@ -219,6 +225,22 @@ class Source:
         values = {name: new() for name in names}
         return self.settings_with(values), values
 
+    def _edited(self, passwords: Mapping[str, str]) -> bytes:
+        """Return the file's contents with new passwords.
+
+        Another variable that refers to one of them, such as `BACKUP_KEY=${POSTGRES_PASSWORD}`, gets
+        its present value instead. Otherwise the only copy of that value could be lost.
+        """
+        before = self.path.read_bytes()
+        after = set_variables(before, passwords)
+        old, new = (
+            resolve_variables(parse_assignments(decode_text(each))[0], self.environ)[0]
+            for each in (before, after)
+        )
+        others = (name for name in old if name not in _PASSWORDS)
+        changed = {n: old[n].value for n in others if old[n].value != new[n].value}
+        return set_variables(after, {n: value for n, value in changed.items() if value is not None})
+
     def settings_with(self, values: Mapping[str, str]) -> Settings:
         """Return the settings that the file would yield with some variables changed.
 
@@ -226,7 +248,7 @@ class Source:
         Raises Usage if the resulting settings are invalid.
         """
         # Parse the whole edited file, because other lines may refer to these variables.
-        text = decode_text(set_variables(self.path.read_bytes(), values))
+        text = decode_text(self._edited(values))
         return parse(text, source=self.shown, environ=self.environ)
 
     def told(self, values: Mapping[str, str], *, dry_run: bool) -> str:
@@ -252,7 +274,7 @@ class Source:
 
         # With SECRETS_COMMAND the file may be in git and deliberately world-readable.
         if values or not isinstance(self.environ, Overrides):
-            rewrite(self.own, set_variables(self.path.read_bytes(), values))
+            rewrite(self.own, self._edited(values))
 
 
 def password_exposure_problems(settings: Settings, source: Source | None) -> Iterator[Problem]:

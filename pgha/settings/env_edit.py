@@ -67,4 +67,8 @@ def _replace_assignment(statement: str, setting: str) -> str:
     # Both patterns also match the empty string.
     assert before is not None
     assert behind is not None
+    name, _, value = setting.partition("=")
+    # Without the quotes, a password before a comment would cause a warning that it is truncated.
+    if quoted and "#" in behind[0] and not value.startswith(("'", '"')):
+        setting = f"{name}='{value}'"
     return before[0] + setting + behind[0]

@@ -74,6 +74,10 @@ class Logins:
         return any(each.has_password for each in (self.role, self.second) if each)
 
     @property
+    def can_log_in(self) -> bool:
+        return any(e.has_password and not login_obstacle(e) for e in (self.role, self.second) if e)
+
+    @property
     def new_has_password(self) -> bool:
         new = self.second if self.to_second else self.role
         return new is not None and new.has_password
@@ -113,15 +117,6 @@ def application_logins(catalog: Catalog, settings: Settings) -> list[Logins]:
     others = {settings.postgres_user, settings.replication_user, *catalog.second_logins()}
     names = (n for n in sorted(catalog.roles) if n not in others and not n.startswith(_TEMPORARY))
     return [found for name in names if (found := logins_of(catalog, name)).has_password]
-
-
-def usable_logins(catalog: Catalog, settings: Settings) -> list[Logins]:
-    """Return the logins of each application's role that can log in with a password."""
-    return [
-        each
-        for each in application_logins(catalog, settings)
-        if any(not login_obstacle(e) and e.has_password for e in (each.role, each.second) if e)
-    ]
 
 
 def login_obstacle(role: RoleEntry) -> str:

@@ -134,12 +134,21 @@ def plan_recording(
 
     def files(name: str) -> Iterable[File]:
         yield File(_FILE, Secret(json.dumps(to_json(_old_secrets(now[name], old)))), "root")
-        yield File(str(paths.ROTATION), Secret(json.dumps(to_json(record))))
+        yield _record_file(record)
 
     title = "Record the old secrets"
     return Plan(
         title, stages(tuple(keys.write_step(title, n, files(n.name)) for n in topology.nodes))
     )
+
+
+def _record_file(record: RotationRecord) -> File:
+    return File(str(paths.ROTATION), Secret(json.dumps(to_json(record))))
+
+
+def plan_saving(topology: Topology, record: RotationRecord) -> Plan:
+    title, files = "Update the record of the last rotation", (_record_file(record),)
+    return Plan(title, stages(tuple(keys.write_step(title, n, files) for n in topology.nodes)))
 
 
 def plan_forgetting(topology: Topology) -> Plan:

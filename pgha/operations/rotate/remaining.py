@@ -53,7 +53,7 @@ class Findings:
     values: the secret variables, as `values_in_effect` returns them.
     roots: the content of ca.crt; "" without TLS.
     old_copies: the nodes that keep keys from before the last rotation in `aside/`.
-    roles: the applications' roles that can log in.
+    roles: the applications' roles that have a password.
     verifiers: each login's stored password.
     """
 
@@ -127,7 +127,11 @@ def _role_items(record: RotationRecord, since: str, found: Findings) -> Iterator
     def is_old(login: str) -> bool:
         return login in found.verifiers and key_id(found.verifiers[login]) in record.logins
 
-    if not (roles := [each for each in found.roles if is_old(each.old) or is_old(each.new)]):
+    old = [each for each in found.roles if is_old(each.old) or is_old(each.new)]
+    for name in (each.name for each in old if not each.can_log_in):
+        message = f"The role {name} cannot log in, but would have its old password if it could."
+        yield _item("roles", message, inv("user.password", name))
+    if not (roles := [each for each in old if each.can_log_in]):
         return
     remedy = begin = inv("user.rotate", all=True)
     if under_way := [each for each in roles if each.is_under_way]:

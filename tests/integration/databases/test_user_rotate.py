@@ -19,7 +19,7 @@ from pgha import Cluster
 from pgha.cluster.procedures.databases.catalog import psql_on_primary, read_catalog
 from pgha.cluster.procedures.migration.move import _roles_without_password
 from pgha.commands.second_login import second_login_name
-from pgha.operations.databases.logins import usable_logins
+from pgha.operations.databases.logins import application_logins
 from pgha.protocol import paths
 from pgha.settings.allow import quote_role
 from pgha.waiting import wait_until
@@ -93,7 +93,7 @@ class Site:
     def role_logins(self):
         with Cluster.load(str(self.cluster.env), environ={}) as opened:
             catalog = read_catalog(opened._context, psql_on_primary(opened._context))
-            return {each.name: each for each in usable_logins(catalog, opened.settings)}
+            return {each.name: each for each in application_logins(catalog, opened.settings)}
 
     @contextmanager
     def session(self, login, at):

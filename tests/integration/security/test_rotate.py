@@ -143,7 +143,7 @@ def test_an_env_file_from_before_cannot_bring_the_old_passwords_back(shop):
         assert opened.settings.postgres_password.reveal() != before["POSTGRES_PASSWORD"]
     current = dotenv_values(shop.env)
     shop.change(**before)
-    for command in ("apply", "passwords", "restore --to latest --in-place"):
+    for command in ("apply", "passwords", "rotate", "restore --to latest --in-place"):
         assert "Your env file is outdated" in shop.inv(*command.split(), "--yes", check=3).stderr
     shop.change(**current)
     reload_env_file(shop)
@@ -203,17 +203,23 @@ def test_afterwards_a_node_is_rebuilt_and_an_earlier_backup_is_restored(shop):
     shop.client.psql("CREATE TABLE before_rotation AS SELECT 1 AS n")
     label = re.search(r"\d{8}-\d{6}F", shop.inv("backup", "--full").stderr)[0]
     old = dotenv_values(shop.env)["POSTGRES_PASSWORD"]
+    shop.inv("user.password", "shop", "a later password")
     shop.rotate()
+    shop.inv("user.password", "shop", "a later password")
+    assert [each for each in shop.left() if each.endswith(": shop.")]
     shop.inv("rotate", "--ca")
 
     docker("rm", "-f", shop.container("node-1"))
     subprocess.run(("rm", "-r", shop.directory / "volumes/standby/postgresql/data"), check=True)
     shop.inv("recovery", "--node", "node-1", "--force", "--yes")
     shop.inv("rotate", "--ca", "--finish", "--yes")
-    assert shop.verifies(shop.url, shop.ca_file.read_text()) == [True] * 3
+    url = "postgresql://shop:a%20later%20password@"
+    assert shop.verifies(url, shop.ca_file.read_text()) == [True] * 3
     assert "No change of the CA" in shop.inv("rotate", "--ca", "--finish").stderr
 
-    shop.inv("restore", "--to", f"backup:{label}", "--in-place", "--yes")
+    done = shop.inv("restore", "--to", f"backup:{label}", "--in-place", "--yes")
+    assert "have the password of that time again" in " ".join(done.stderr.split())
+    assert [each for each in shop.left() if each.endswith(": shop.")]
     assert shop.client.psql("TABLE before_rotation") == "1"
     with pytest.raises(AssertionError, match="password authentication failed"):
         shop.client.psql("SELECT 1", password=old)

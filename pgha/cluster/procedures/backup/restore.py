@@ -14,6 +14,7 @@ from pgha.checks.site import Site
 from pgha.cluster import repository
 from pgha.cluster.lost_cluster import is_still_running, read_descriptions
 from pgha.cluster.procedures.backup.restore_points import repeated_name_remark
+from pgha.cluster.procedures.backup.restored_passwords import read_primary, with_restored_passwords
 from pgha.cluster.procedures.provision.create import CreationPlanner, create_with_planner
 from pgha.cluster.repository import is_cluster_lost
 from pgha.cluster.rotation_guard import require_current_env_file
@@ -75,15 +76,17 @@ def restore_in_place(
     with _lock_for_restore(context, dry_run):
         found = find_own_backup(access, target, said, dry_run=dry_run)
         staging.require_same_major(found, target_as_text(to))
-        if is_cluster_lost(access.whole(patient=True)):
+        if is_cluster_lost(state := access.whole(patient=True)):
             keys, why = keys_of_lost_cluster(access, found), NO_KEYS
             if keys and not dry_run and is_still_running(access, access.topology.cluster, said):
                 keys, why = None, "The original cluster is still running"
             return recreate(context, found, keys, why, dry_run, confirm)
+        before = None if dry_run else read_primary(context, state)
         made = in_place(
             access, context.changing, found, deletes=deletes, dry_run=dry_run, confirm=confirm
         )
-        return finish_restore(access, made, dry_run=dry_run)
+        done = finish_restore(access, made, dry_run=dry_run)
+        return with_restored_passwords(context, before, done)
 
 
 def keys_of_lost_cluster(access: ClusterAccess, origin: Origin) -> Mapping[str, str] | None:

@@ -19,7 +19,7 @@ from pgha.messages.advice import inv
 from pgha.messages.errors import PghaError
 from pgha.messages.problem import Problem
 from pgha.operations import own_passwords
-from pgha.operations.databases.logins import usable_logins
+from pgha.operations.databases.logins import application_logins
 from pgha.operations.primary import require_primary
 from pgha.operations.rotate import authority, remaining
 from pgha.operations.rotate.remaining import CHECK, Findings
@@ -54,7 +54,9 @@ def read_still_open(context: Context, state: ClusterState) -> list[Problem] | No
         read_values_in_effect(context, state),
         node.files.get(authority.ROOTS, "") * (context.settings.tls is not Tls.OFF),
         tuple(each.name for each in state.answering if _has_old_copies(access, each.name)),
-        usable_logins(read_catalog(context, psql_on_primary(context, state)), context.settings),
+        application_logins(
+            read_catalog(context, psql_on_primary(context, state)), context.settings
+        ),
         node.verifiers,
     )
     return list(remaining.still_open(context.settings, record, found))

@@ -19,6 +19,7 @@ from pgha.cluster.procedures.rotate.proof import try_on_all_nodes
 from pgha.cluster.procedures.rotate.proxies import rotate_proxies
 from pgha.cluster.procedures.rotate.swarm import read_swarm, rotate_swarm
 from pgha.cluster.proxy_survey import survey_proxies
+from pgha.cluster.rotation_guard import require_current_env_file
 from pgha.commands import scram
 from pgha.limits import DOCKER_S
 from pgha.messages.advice import inv
@@ -94,6 +95,7 @@ def _prepare(run: LongRun, source: Source) -> _Work:
     in_use, outside = set(_passwords_in_use(run, now)), set(source.environ)
     new = partial(secrets.token_hex, 16)
     values = old_secrets.choose_passwords(settings, outside, in_use, now, new)
+    require_current_env_file(access, run.state)  # Its other secrets may be the leaked ones.
     wanted = source.settings_with(values)
     return _Work(now, swarm, values, wanted, old_secrets.old_passwords(wanted, in_use, now))
 

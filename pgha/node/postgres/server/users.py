@@ -41,7 +41,15 @@ def set_password(node: Node, name: str, password: str) -> str:
 
     Raises Refused: "missing", "name", "password".
     """
+    from pgha.commands import scram
+
     quoted, verifier = _quoted_role_name(node, name), verifier_of(password)
+    # With a new salt, `doctor` would take the same password for a new one.
+    query = f"SELECT rolpassword FROM pg_authid WHERE rolname = {quote_literal(name)};"
+    for stored in sql.sql(node, query):
+        is_usual = stored.startswith(f"SCRAM-SHA-256${scram.ITERATIONS}:")
+        if is_usual and scram.matches_verifier(stored, password):
+            verifier = stored
     statement = f"ALTER ROLE {quoted} PASSWORD {quote_literal(verifier)};"
     _change_role(node, name, statement, _has_verifier_sql(name, verifier))
     return f"changed the password of {name}"

@@ -13,8 +13,8 @@ from pgha.operations.databases.create import check
 from pgha.operations.databases.login_clients import Sighting, name_clients
 from pgha.operations.databases.logins import (
     Phase,
+    application_logins,
     logins_of,
-    usable_logins,
     usual_database,
 )
 from pgha.operations.databases.psql import Psql
@@ -158,7 +158,7 @@ def test_another_password_for_the_role_removes_its_second_login(catalog, names, 
     assert (f"Drop the login {SECOND}" in titles) is drops
 
 
-def test_usable_logins_cover_the_applications_roles_that_can_log_in():
+def test_only_the_applications_roles_with_a_password_are_listed():
     roles = rotating("settled second", first=False).roles
     catalog = catalog_of(
         roles["shop"],
@@ -168,7 +168,8 @@ def test_usable_logins_cover_the_applications_roles_that_can_log_in():
         RoleEntry("locked", login=False),
         RoleEntry("local", has_password=False),
     )
-    assert [each.name for each in usable_logins(catalog, SETTINGS)] == ["blog", "shop"]
+    found = {each.name: each.can_log_in for each in application_logins(catalog, SETTINGS)}
+    assert found == {"blog": True, "locked": False, "shop": True}
 
 
 def test_the_url_names_a_database_that_the_role_may_use():

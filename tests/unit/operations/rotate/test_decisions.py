@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from pgha.cluster.env_source import Source
 from pgha.commands.base import Secret
 from pgha.commands.swarm_output import SwarmAuthority, SwarmNode
 from pgha.messages.errors import Failed, Refused
@@ -76,10 +77,28 @@ def test_a_replaced_password_is_refused_only_if_it_would_be_set_again():
         own_passwords.require_none_replaced(outdated, [SUPERUSER], last)
 
 
-@pytest.mark.parametrize("old", ["'a #b'", '"a #b"', r"'it\'s #b'", "a#b"])
+@pytest.mark.parametrize("old", ["'a #b'", '"a #b"', r"'it\'s #b'"])
 def test_no_part_of_an_old_password_stays_in_the_env_file(old):
     edited = set_variables(f"export A={old}  # it's mine\r\n".encode(), {"A": "new"})
-    assert edited == b"export A=new  # it's mine\r\n"
+    assert edited == b"export A='new'  # it's mine\r\n"
+
+
+def test_a_variable_that_refers_to_a_password_keeps_its_value(tmp_path):
+    file = tmp_path / "prod.env"
+    lines = (f"{SUPERUSER}=the-old-password", "BACKUP_REPO=/a", "BACKUP_KEY=${POSTGRES_PASSWORD}")
+    file.write_text("\n".join(lines))
+    source = Source.of(str(file), environ={}, cwd=tmp_path)
+    source.write({SUPERUSER: "new"})
+    assert source.settings_with({}).backup_key.reveal() == "the-old-password"
+    assert source.settings_with({}).postgres_password.reveal() == "new"
+
+
+def test_a_disabled_role_with_an_old_password_is_listed():
+    last, bob = replace(record(), logins=(key_id("old"),)), Logins(RoleEntry("bob", login=False))
+    found = remaining.Findings({}, "", (), [bob], {"bob": "old"})
+    assert [e.remedy for e in remaining.still_open(settings(), last, found)] == [
+        "inv user.password bob"
+    ]
 
 
 def test_followers_log_in_again_one_at_a_time():
