@@ -31,7 +31,7 @@ TEXT = (
 )
 CHANGED = (
     "# größe\n"
-    "export POSTGRES_PASSWORD=new-1  # change it\n"
+    "export POSTGRES_PASSWORD='new-1'  # change it\n"
     "PGPORT=5434\n"
     "# PCP_PASSWORD=secret\n"
     "PCP_PASSWORD=new-3\n"
