@@ -122,16 +122,30 @@ def _problems_page() -> Iterator[str]:
     yield from ("# Problem codes", GENERATED.format("pgha/messages/problem_codes.py"))
     yield (
         "`pgha status` prints each problem with its code and exact remedy, and `pgha help CODE` "
-        "prints its row. *Down* and *degraded* are "
+        "prints its row. Each code links to the section of the manual that has more. "
+        "*Down* and *degraded* are "
         "verdicts. A *warning* leaves the verdict unchanged, but causes an alert and fails "
         "`status --strict`. An *unmonitored* problem is found only by `status`, so it fails "
         "`--strict` without an alert. A *notice* does neither."
     )
-    rows = (
-        (f"[`{code}`](../{problem_codes.guide(code)})", *rest)
-        for code, *rest in problem_codes.rows()
-    )
-    yield _table(("code", "effect", "meaning", "usual remedy"), rows)
+    tables: dict[str, list[tuple[str, ...]]] = {}
+    for section, declared in problem_codes.BY_SECTION.items():
+        tables.setdefault(_problem_heading(section), []).extend(
+            (f"[`{each.code}`]({section})", each.severity, each.meaning, f"{each.remedy}.")
+            for each in declared
+        )
+    for heading, rows in tables.items():
+        table = _table(("code", "effect", "meaning", "what to do"), rows)
+        yield from (f"## {heading}", table.replace("](", "](../"))
+
+
+def _problem_heading(section: str) -> str:
+    """Return the heading of a section of the failures guide, or the title of any other page."""
+    page, _, anchor = section.partition("#")
+    headings: list[str] = re.findall(r"(?m)^#+ (.*)$", (FOLDER.parent / page).read_text("utf-8"))
+    if f"../{page}" != FAILURES:
+        return headings[0]
+    return {re.sub(r"[^\w -]", "", h.lower()).replace(" ", "-"): h for h in headings}[anchor]
 
 
 def _metrics_page() -> Iterator[str]:

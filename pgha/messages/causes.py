@@ -144,7 +144,7 @@ CAUSES = (
         ("Read-only file system", "Input/output error"),
         "58030",
         "check that disk with dmesg on its host, and repair or remount it",
-        "failures.md#it-keeps-failing-over",
+        "failures.md#a-disk-or-a-host-is-faulty",
     ),
     Cause(
         ('": Permission denied',),

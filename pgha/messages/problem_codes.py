@@ -1,10 +1,12 @@
 """Declares each problem code of `status`, with its severity, meaning and usual remedy.
 
-The verdict, the alerts, `pgha help` and the manual's table all come from these declarations.
+The verdict, the alerts, `pgha help` and the manual's tables all come from these declarations.
+A meaning or a remedy may contain Markdown links, whose targets are relative to docs/.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -55,8 +57,8 @@ class ProblemCode:
 
     code: its stable name.
     severity: what it does to the verdict and the alerts.
-    meaning: a sentence for `pgha help` and the manual.
-    remedy: the usual remedy. The rule that finds the problem gives the exact one.
+    meaning: full sentences for `pgha help` and the manual.
+    remedy: the usual remedy, without the last full stop. The problem's rule gives the exact one.
     varies: in some states its rule gives it another severity.
     stops_heartbeat: the cluster is not safe with this warning, so it sends no heartbeat.
     grows_from: the milder code that this one replaces, whose alert therefore is not resolved.
@@ -73,48 +75,72 @@ class ProblemCode:
     concerns: tuple[Process, ...] = ()
 
 
-# Each section of the manual, with the codes that it explains. A test checks that it names them.
-_BY_SECTION = {
+# Each section of the manual, with the codes that it explains.
+BY_SECTION = {
     "guides/failures.md#status-cannot-reach-the-cluster": (
-        ProblemCode("unknown", DEGRADED, "No node has responded yet.", "Wait"),
+        ProblemCode(
+            "unknown", DEGRADED, "No node has responded yet.", "Run `pgha status --watch`, and wait"
+        ),
         ProblemCode(
             "unreachable",
             DOWN,
-            "This machine reaches no node. The cluster may still be serving.",
-            "Check SSH",
+            "Your machine reaches no node. The cluster may still be serving.",
+            "Run the printed `docker info` command, which tests [SSH](reference/networks.md#ssh) "
+            "and Docker on the host",
         ),
         ProblemCode(
             "primary-unseen",
             DEGRADED,
-            "The nodes reach the primary, but this command does not.",
-            "Wait; check SSH",
+            "The other nodes reach the primary, but your machine does not.",
+            "Repair your connection to that host. The primary does not need to be replaced",
         ),
     ),
     "guides/failures.md#the-cluster-is-stopped": (
-        ProblemCode("stopped", DOWN, "The cluster is stopped.", "`pgha start`"),
+        ProblemCode(
+            "stopped",
+            DOWN,
+            "The cluster was shut down, for example by `pgha stop`.",
+            "Run `pgha start`",
+        ),
         ProblemCode(
             "not-initialised",
             DOWN,
             "No node has a container.",
-            "`pgha setup`, or `pgha start` if the data still exists",
+            "If you expected a running cluster, check that `-e` selects the right env file. For a "
+            "new cluster, run `pgha setup`. If the containers were removed but their data still "
+            "exists, run `pgha start`. If Docker was reinstalled, the image is gone too, so run "
+            "`pgha build` first",
         ),
     ),
     "guides/failures.md#the-primary-is-down": (
         ProblemCode(
-            "no-primary", DOWN, "No node is the primary.", "`pgha failover` or `pgha start`"
+            "no-primary",
+            DOWN,
+            "No node is the primary.",
+            "The nodes normally elect one by themselves. If they do not, run the printed command, "
+            "which is `pgha failover` or `pgha start`",
         ),
-        ProblemCode("overtaken", DEGRADED, "A failover was interrupted.", "`pgha failover`"),
+        ProblemCode(
+            "overtaken",
+            DEGRADED,
+            "An election began but did not finish, and some nodes have stopped replicating from "
+            "the primary.",
+            "Run `pgha failover`, which finishes it",
+        ),
         ProblemCode(
             "set-back",
             DEGRADED,
-            "Other nodes have newer data: the primary's disk was rolled back.",
-            "`pgha failover`",
+            "The primary's disk was rolled back to a snapshot. pgha can detect this only while a "
+            "reachable node has more WAL.",
+            "Run `pgha failover`, so that a node with the newer data takes over",
         ),
         ProblemCode(
             "wal-hole",
             DOWN,
-            "Commits may lie behind missing or damaged WAL.",
-            "`pgha failover --force`",
+            "WAL is missing or damaged, and commits may lie behind it.",
+            "Bring back any node that is down, above all the old primary; the nodes then continue "
+            "by themselves. If that is impossible, `pgha failover --force` promotes a standby with "
+            "all WAL [before the hole](safety.md#wal-with-a-hole)",
             varies=True,
         ),
     ),
@@ -122,61 +148,79 @@ _BY_SECTION = {
         ProblemCode(
             "split-brain",
             DOWN,
-            "Several nodes are running as the primary.",
-            "`pgha recovery --node` for the older one",
+            "PostgreSQL runs as a primary on more than one node.",
+            "Run `pgha recovery --node NODE` for the older primary, which `status` names. If "
+            "`status` cannot tell which one is older, it advises `pgha stop` instead",
         ),
         ProblemCode(
             "promoted-by-hand",
             WARNING,
-            "A standby was promoted outside pgha, and was fenced.",
-            "`pgha history`",
+            "Someone promoted a standby outside pgha, for example with `pg_promote()`. pgha has "
+            "fenced that node, so it rejects clients.",
+            "`pgha history` shows when it happened. To move the primary, always use `pgha "
+            "failover`",
         ),
     ),
     "guides/failures.md#a-node-is-down": (
         ProblemCode(
             "host-unreachable",
             DEGRADED,
-            "The host or its Docker engine is not responding.",
-            "Check the host",
+            "The host or its Docker engine does not respond to your machine.",
+            "Check that the host is up, and run the printed `docker info` command",
         ),
         ProblemCode(
             "host-lost",
             UNMONITORED,
-            "Nothing reaches a host. The alert for its node has another code.",
-            "`pgha replace`",
-        ),
-        ProblemCode("container-missing", DEGRADED, "The node has no container.", "`pgha start`"),
-        ProblemCode(
-            "container-stopped", DEGRADED, "The node's container is stopped.", "`pgha recovery`"
+            "Neither your machine nor any other node reaches the host. The alert for its node has "
+            "another code.",
+            "If it will not come back, [replace it](guides/nodes.md#replace-a-host) with `pgha "
+            "replace`",
         ),
         ProblemCode(
-            "container-paused", DEGRADED, "The node's container is paused.", "`docker unpause`"
+            "container-missing",
+            DEGRADED,
+            "The host is up, but the node's container was removed.",
+            "Run `pgha start`, which creates it again",
+        ),
+        ProblemCode(
+            "container-stopped",
+            DEGRADED,
+            "The container exists, but is not running.",
+            "Run `pgha recovery`",
+        ),
+        ProblemCode(
+            "container-paused",
+            DEGRADED,
+            "The container was frozen with `docker pause`.",
+            "Run the printed `docker unpause` command on its host",
         ),
         ProblemCode(
             "node-silent",
             DEGRADED,
-            "The node is not responding. `status` also checks its container.",
-            "`pgha recovery`",
+            "The node does not answer status checks.",
+            "If it has just started, wait. Otherwise run `pgha recovery`",
         ),
         ProblemCode(
             "agent-down",
             DEGRADED,
-            "The node's agent is not running.",
-            "`docker restart`",
+            "The container runs without its agent, so the node cannot take part in a failover.",
+            "Run the printed `docker restart` command on its host",
             concerns=_SERVER,
         ),
         ProblemCode(
             "down",
             DEGRADED,
-            "PostgreSQL, or the witness's WAL receiver, is not running.",
-            "`pgha recovery`",
+            "PostgreSQL is not running, or the witness is not receiving WAL. The message includes "
+            "the last error.",
+            "Remove that cause, and run `pgha recovery`",
             concerns=_FOLLOWER,
         ),
         ProblemCode(
             "not-accepting",
             DEGRADED,
-            "PostgreSQL is not accepting connections, or not in time.",
-            "Wait",
+            "PostgreSQL runs, but does not accept connections yet, or answered too late. This is "
+            "normal during crash recovery.",
+            "Wait, with `pgha status --watch`",
             concerns=_SERVER,
         ),
     ),
@@ -184,203 +228,238 @@ _BY_SECTION = {
         ProblemCode(
             "standby-rejects-logins",
             DEGRADED,
-            "A standby's access rules were edited, so it gets no readers.",
-            "`pgha apply`",
+            "Somebody has edited a standby's `pg_hba.conf`, so that it rejects an application's "
+            "role.",
+            "Run `pgha apply`, which restores the file. To restrict logins, use "
+            "[`ALLOW`](reference/security.md#allow-who-may-connect-from-outside) instead",
         ),
     ),
     "guides/failures.md#a-node-does-not-replicate": (
         ProblemCode(
             "fenced",
             DEGRADED,
-            "A former primary is not a standby yet.",
-            "`pgha recovery`",
+            "A former primary rejects clients until it has rejoined as a standby.",
+            "If it stays fenced, run `pgha recovery`",
             concerns=_SERVER,
         ),
-        ProblemCode("copying", NOTICE, "A node is being copied or rewound.", "Wait"),
+        ProblemCode(
+            "copying",
+            NOTICE,
+            "The node is being rewound or copied. The message shows the progress.",
+            "Wait",
+        ),
         ProblemCode(
             "catching-up",
             DEGRADED,
-            "The node is fetching WAL that it missed.",
+            "The node is connected again, and fetches the WAL that it missed.",
             "Wait",
             concerns=_SERVER,
         ),
         ProblemCode(
             "not-streaming",
             DEGRADED,
-            "The node is not replicating from the primary.",
-            "`pgha recovery`",
+            "The node is not connected to the primary.",
+            "Run `pgha recovery`",
             concerns=_FOLLOWER,
         ),
         ProblemCode(
             "not-counted",
             DEGRADED,
-            "The node has had no vote since a forced failover.",
-            "`pgha recovery`",
+            "A forced failover excluded the node, so it cannot vote.",
+            "Run `pgha recovery` to readmit it",
             concerns=_FOLLOWER,
         ),
         ProblemCode(
             "agent-says",
             DEGRADED,
-            "The agent cannot bring its node back.",
-            "`pgha recovery`",
+            "The node's agent cannot bring it back, and the message gives the agent's reason.",
+            "Remove that cause, and run the printed command",
             concerns=_FOLLOWER,
         ),
         ProblemCode(
             "cluster-role",
             DEGRADED,
-            "The replication role or its database was changed.",
-            "`pgha recovery`",
+            "Someone changed or dropped the replication role or the database `postgres`. "
+            "Replication would break after the next failover.",
+            "Run `pgha recovery`, which [repairs "
+            "both](reference/guarantees.md#roles-and-databases-that-the-cluster-needs)",
         ),
     ),
     "guides/failures.md#the-nodes-cannot-reach-each-other": (
         ProblemCode(
             "unheard",
             DEGRADED,
-            "The node gets no heartbeats from another one.",
-            "Check the network, or `pgha start`",
+            "A node gets no heartbeats from another one.",
+            "Check the link and [the firewall](reference/networks.md#the-firewall). If both hosts "
+            "are up and the heartbeats do not resume within a minute, restart Docker on the node's "
+            "host. If the message says that the host [has left the "
+            "Swarm](reference/networks.md#a-host-has-left-the-swarm), run `pgha start`",
         ),
         ProblemCode(
             "packet-loss",
             WARNING,
-            "Heartbeats between two nodes keep getting lost.",
-            "Check the network",
+            "Heartbeats keep getting lost. Such a link delays commits, and can cause a failover.",
+            "Check the link between the two hosts",
         ),
         ProblemCode(
             "standby-unreachable",
             WARNING,
-            "No node can connect to a standby's PostgreSQL.",
-            "Check its firewall",
+            "No other node can connect to a standby's PostgreSQL, so it could not serve as the "
+            "primary.",
+            "Check the firewall of its host, and read `pgha logs --node NODE`",
             concerns=_SERVER,
         ),
         ProblemCode(
             "swarm-managers",
             DEGRADED,
-            "Swarm would lose its majority with one more manager.",
-            "`pgha apply`",
+            "The Swarm would lose its majority with one more manager, or has already lost it. "
+            "Without that majority, running nodes continue, but no container can start.",
+            "Run `pgha apply`, which promotes more hosts to managers. If the majority is already "
+            "lost, see [Swarm problems](reference/networks.md#swarm-problems)",
         ),
         ProblemCode(
             "swarm-unknown",
             NOTICE,
-            "Counting the Swarm's managers timed out.",
-            "Run `pgha status` again",
+            "`docker node ls` timed out, so pgha could not count the managers.",
+            "Run `pgha status` again. If the notice stays, run `pgha doctor`",
         ),
     ),
     "guides/failures.md#the-proxy-is-down-or-outdated": (
         ProblemCode(
             "proxy-down",
             DEGRADED,
-            "A host's proxy or gateway is not running, was never started, or does not reach the "
-            "nodes.",
-            "`pgha recovery`, or `pgha apply`",
+            "A host's proxy or gateway is not running, was never started, or reaches no node. "
+            "Applications that depend on it cannot connect.",
+            "Run the printed command. `pgha recovery` starts a stopped proxy, and `pgha apply` "
+            "creates a missing one",
         ),
         ProblemCode(
             "proxy-cut-off",
             DEGRADED,
-            "A host's proxy does not reach a data node.",
-            "Check the network and firewalls",
+            "The proxy does not reach one of the data nodes. If that node is or becomes the "
+            "primary, this host's applications cannot write.",
+            "Check the network and [the firewalls](guides/stacks.md#application-servers) between "
+            "the two hosts",
         ),
         ProblemCode(
             "proxy-name-taken",
             DEGRADED,
-            "Another container has the proxy's name, and may get writes.",
-            "Stop or rename it",
+            "Another container has the proxy's name, usually `db`. Applications may write to it "
+            "instead of the cluster.",
+            "Stop or rename that container. Then look in it for rows that belong in the cluster",
         ),
         ProblemCode(
             "proxy-outdated",
             UNMONITORED,
-            "A host's proxy does not match the env file.",
-            "`pgha apply`",
+            "The proxy does not match the env file, or no host has a network that "
+            "`LOCAL_PROXY_NETWORK` names.",
+            "Create the network if it is missing, and run `pgha apply`",
         ),
         ProblemCode(
             "proxy-unchecked",
             UNMONITORED,
-            "An application host cannot be checked. Its proxy may still work.",
-            "Check SSH",
+            "Your machine could not check an application server. Its proxy may still work.",
+            "Check SSH to that host and its entry in `APP_HOSTS`, and run `pgha apply`",
         ),
     ),
     "guides/failures.md#pgpool-ii-or-the-pooler-fails": (
         ProblemCode(
-            "door-down", DEGRADED, "Pgpool-II is not running.", "`pgha recovery`", concerns=_PGPOOL
+            "door-down",
+            DEGRADED,
+            "Pgpool-II is not running on a node.",
+            "Run `pgha recovery`",
+            concerns=_PGPOOL,
         ),
         ProblemCode(
             "door-silent",
             DEGRADED,
-            "Pgpool-II does not report its state.",
-            "`pgha recovery`",
+            "Pgpool-II runs, but did not answer the query for its state.",
+            "Run the printed command, usually `pgha recovery`",
             concerns=_PGPOOL,
         ),
         ProblemCode(
             "door-astray",
             DEGRADED,
-            "Pgpool-II routes to a node that is not the primary.",
-            "`pgha recovery`",
+            "Pgpool-II routes to a node that is not the primary, or to no node.",
+            "Run `pgha recovery`",
             concerns=_PGPOOL,
         ),
         ProblemCode(
             "door-view",
             DEGRADED,
-            "Pgpool-II has the wrong status for a standby.",
-            "`pgha recovery`",
+            "Pgpool-II has a standby marked as up although it should be down, or the reverse.",
+            "Run `pgha recovery`",
             concerns=_PGPOOL,
         ),
         ProblemCode(
             "pgpool-failing",
             DEGRADED,
-            "Probes through a Pgpool-II fail or time out.",
-            "`pgha restart --node NODE`",
+            "[Test queries](guides/monitoring.md#probes-and-automatic-restarts) through a "
+            "Pgpool-II fail or time out.",
+            "Run `pgha restart --node NODE`. If direct queries time out too, look for the load "
+            "with `pgha top` instead",
             concerns=_PGPOOL,
         ),
         ProblemCode(
             "unknown-role",
             NOTICE,
-            "A role created by SQL needs TLS at Pgpool-II, or has an MD5 password.",
-            "`pgha user.password`",
+            "A role got its password by SQL. If that is an MD5 password, the role cannot log in at "
+            "any address. Otherwise only Pgpool-II [does not know "
+            "it](reference/security.md#passwords-at-pgpool-ii), and the role needs TLS there.",
+            "Set the password with `pgha user.password ROLE`",
         ),
         ProblemCode(
             "pooler-down",
             WARNING,
-            "A pooler is not running.",
-            "`pgha start`",
+            "One node's pooler does not respond. Its clients use the other poolers.",
+            "Run `pgha start`",
             stops_heartbeat=True,
             concerns=_POOLER,
         ),
-        ProblemCode("no-pooler", DEGRADED, "No pooler is running.", "`pgha start`"),
+        ProblemCode("no-pooler", DEGRADED, "No pooler is running on any node.", "Run `pgha start`"),
         ProblemCode(
             "pooler-failing",
             DEGRADED,
-            "Probes through a pooler fail or time out.",
-            "`docker restart` of the pooler",
+            "Test queries through a pooler fail or time out.",
+            "Run the printed `docker restart` command",
             concerns=_POOLER,
         ),
         ProblemCode(
             "pooler-full",
             WARNING,
-            "A pooler has reached its client limit.",
-            "Find the connection leak",
+            "A pooler has reached its limit of client connections.",
+            "Look for an application that opens connections and never closes them",
         ),
     ),
     "guides/failures.md#commits-hang": (
         ProblemCode(
-            "no-quorum", DOWN, "Commits are waiting until more nodes are back.", "`pgha recovery`"
+            "no-quorum",
+            DOWN,
+            "Too few nodes are replicating, so commits wait. The message names the nodes that must "
+            "come back.",
+            "Start their hosts, and run `pgha recovery`",
         ),
         ProblemCode(
             "drained-needed",
             DOWN,
-            "A drained node would restore the majority.",
-            "`pgha drain NODE --end`",
+            "Commits wait, and a drained node would restore the majority.",
+            "Run `pgha drain NODE --end`",
         ),
         ProblemCode(
             "not-open",
             DEGRADED,
-            "The primary is waiting for a majority before it accepts clients.",
-            "Wait",
+            "A new primary is waiting for a majority before it accepts any client.",
+            "Wait until enough nodes replicate from it",
             concerns=_SERVER,
         ),
         ProblemCode(
             "primary-failing",
             DOWN,
-            "The primary runs, but commits or logins fail.",
-            "`pgha failover`, if advised",
+            "The primary runs, but its commits or new logins fail.",
+            "It normally [gives way to a "
+            "standby](reference/guarantees.md#a-primary-that-cannot-serve) automatically. If it "
+            "does not, run `pgha failover` when `status` advises it, or repair what the message "
+            "names",
             varies=True,
             concerns=_SERVER,
         ),
@@ -389,46 +468,62 @@ _BY_SECTION = {
         ProblemCode(
             "commits-slow",
             WARNING,
-            "A disk or a link delays commits. `degraded` if a standby's disk is fast.",
-            "As advised",
+            "A disk or a link delays commits, and the message says which one. If the primary's "
+            "disk is slow and a standby's is fast, the verdict is `degraded`.",
+            "pgha never moves a slow primary itself, so run `pgha failover --to NODE` if `status` "
+            "advises it. Otherwise look for unusual load with `pgha top`. If the load is usual, "
+            "check that disk or link",
             varies=True,
         ),
         ProblemCode(
             "server-errors",
             WARNING,
-            "A resource keeps running out, or background work fails.",
-            "`pgha logs`",
+            "PostgreSQL keeps logging that a resource has run out, or that its background work "
+            "fails.",
+            "Look the quoted error up under [errors of "
+            "PostgreSQL](guides/failures.md#errors-of-postgresql), and read its context with `pgha "
+            "logs --node NODE`",
         ),
     ),
     "guides/failures.md#a-database-is-read-only": (
         ProblemCode(
             "database-read-only",
             WARNING,
-            "A database has `default_transaction_read_only`.",
-            "Reset it, or set it per role",
+            "`default_transaction_read_only` is on for a database or for all of them, so writes "
+            "fail even on the primary.",
+            "Run the printed command, which resets it. If you meant to keep certain clients from "
+            "writing, set it for their role instead",
         ),
     ),
     "guides/failures.md#connections-run-out": (
         ProblemCode(
-            "connections-low", WARNING, "80 % of `max_connections` are in use.", "`pgha top`"
+            "connections-low",
+            WARNING,
+            "80 % of `max_connections` are in use.",
+            "Find the application that holds them with `pgha top`",
         ),
     ),
     "guides/failures.md#a-disk-is-filling": (
         ProblemCode(
-            "disk-filling", WARNING, "80 % of a disk's bytes or inodes are used.", "Free disk space"
+            "disk-filling",
+            WARNING,
+            "80 % of a disk's bytes or inodes are used.",
+            "Free the space that the message names, or enlarge the disk",
         ),
         ProblemCode(
             "disk-low",
             DEGRADED,
-            "Under 10 % and 1 GiB (10,000 inodes) are free, or under 64 MB (100).",
-            "Free disk space",
+            "The free space is below both 10 % and 1 GiB, or the free inodes are below both 10 % "
+            "and 10,000. Below 64 MB or 100 inodes, the disk counts as full.",
+            "Free space at once. A node with a full disk cannot become the primary, so a failover "
+            "does not help if all disks are full",
             grows_from="disk-filling",
         ),
         ProblemCode(
             "disk-low",
             WARNING,
-            "Either under 10 % of the bytes or inodes, or under 1 GiB, is free.",
-            "Free disk space",
+            "Less than 10 % of a disk's bytes or inodes is free, or less than 1 GiB.",
+            "Free the space that the message names, or enlarge the disk",
             grows_from="disk-filling",
         ),
     ),
@@ -436,21 +531,22 @@ _BY_SECTION = {
         ProblemCode(
             "wal-room",
             WARNING,
-            "The primary can keep little WAL for a node that is down.",
-            "Free disk space",
+            "The primary's disk is so full that it can keep little WAL for a node that is down.",
+            "[Free space](guides/failures.md#a-disk-is-filling) on its data disk",
         ),
         ProblemCode(
             "archive-stuck",
             WARNING,
-            "WAL cannot be archived.",
-            "Free disk space for `CLUSTER_ARCHIVE`, or make it writable",
+            "The node cannot write to its local archive. The message includes the error.",
+            "Free space for `CLUSTER_ARCHIVE`, or make that directory writable",
             concerns=_SERVER,
         ),
         ProblemCode(
             "archive-gap",
             NOTICE,
-            "The local archive skipped WAL.",
-            "Use a faster disk for `CLUSTER_ARCHIVE`",
+            "Archiving could not keep up in the last hour, and skipped some WAL. A rewind that "
+            "needs this WAL becomes a full copy.",
+            "If it happens often, put `CLUSTER_ARCHIVE` on a faster disk",
         ),
     ),
     "guides/failures.md#a-disk-or-a-host-is-faulty": (
@@ -458,27 +554,31 @@ _BY_SECTION = {
             "disk-hangs",
             DEGRADED,
             "Writes to the data disk neither finish nor fail.",
-            "Check `dmesg` on the host",
+            "Read `dmesg` on the host, and check the disk or its network storage",
             concerns=_SERVER,
         ),
         ProblemCode(
             "disk-read-only",
             DEGRADED,
-            "A file system is read-only, or returns I/O errors.",
-            "Repair it; `pgha recovery`",
+            "A file system of the node has become read-only, or returns I/O errors.",
+            "Read `dmesg`, repair or remount the file system, and run `pgha recovery`",
             concerns=_SERVER,
         ),
         ProblemCode(
             "signals-blocked",
             DEGRADED,
-            "A node's processes cannot signal each other.",
-            "Update Docker",
+            "The container's processes cannot signal each other, so PostgreSQL cannot be stopped, "
+            "fenced or reloaded. Docker's AppArmor profile causes that on recent Ubuntu kernels.",
+            "Install the Docker version that the message names, and reboot the host. Leave "
+            "AppArmor on",
         ),
         ProblemCode(
             "limit-low",
             WARNING,
-            "A container may have too few open files or processes.",
-            "Raise Docker's limit",
+            "The container may open too few files or start too few processes, which limits the "
+            "number of clients.",
+            "Raise `nofile` or `nproc` under `default-ulimits` in `/etc/docker/daemon.json`. For "
+            "processes, also raise systemd's `DefaultTasksMax`",
             varies=True,
         ),
     ),
@@ -486,208 +586,260 @@ _BY_SECTION = {
         ProblemCode(
             "slot-abandoned",
             WARNING,
-            "A replication slot has been inactive for 30 minutes.",
-            "Use it or drop it",
+            "A slot has had no consumer for 30 minutes, and retains WAL.",
+            "Start its consumer, or run `SELECT pg_drop_replication_slot('NAME')`",
         ),
         ProblemCode(
             "slot-behind",
             WARNING,
-            "A logical slot is near the limit of retained WAL.",
-            "Raise `WAL_KEEP_MAX_MB`",
+            "A logical slot retains nine tenths of the WAL limit. Beyond that limit, PostgreSQL "
+            "invalidates it.",
+            "Let its subscriber catch up, or raise `WAL_KEEP_MAX_MB` and run `pgha apply`",
         ),
         ProblemCode(
             "slot-lost",
             DEGRADED,
-            "The primary no longer has WAL that the node needs.",
-            "`pgha recovery --node NODE --force`",
+            "The primary no longer has the WAL that this node needs.",
+            "[Copy the node again](guides/failures.md#a-node-does-not-rejoin) with `pgha recovery "
+            "--node NODE --force`",
             concerns=_FOLLOWER,
         ),
         ProblemCode(
             "slot-lost",
             WARNING,
-            "PostgreSQL has invalidated a logical slot.",
-            "Drop it, and subscribe again",
+            "PostgreSQL has invalidated the slot, so its subscriber cannot continue.",
+            "Drop the slot, and synchronize the subscriber again from the start",
         ),
         ProblemCode(
-            "slots-lacking", NOTICE, "A standby has not synchronized a logical slot yet.", "Wait"
+            "slots-lacking",
+            NOTICE,
+            "A standby has no usable copy of a logical slot yet. A failover to it would lose that "
+            "slot, and a switchover to it is refused.",
+            "Wait. The standby copies the slot once its subscriber reads from it",
         ),
         ProblemCode(
             "slots-full",
             WARNING,
-            "A standby has too few free replication slots to take over.",
-            "Drop slots there",
+            "A standby cannot become the primary, because it has too few free slots for the nodes "
+            "that would follow it.",
+            "Drop unused slots on that standby, or raise `max_replication_slots` and run `pgha "
+            "apply`",
         ),
         ProblemCode(
             "senders-full",
             WARNING,
-            "Further replication clients would be disconnected.",
-            "Raise `max_wal_senders`",
+            "Your replication clients use all the WAL senders that [are not reserved for the "
+            "nodes](reference/guarantees.md#what-is-reserved-for-the-nodes). Further clients are "
+            "disconnected.",
+            "Stop some of them, or raise `max_wal_senders` and run `pgha apply`",
         ),
         ProblemCode(
             "false-follower",
             DEGRADED,
-            "A client counts for the quorum under a node's name.",
-            "Rename or stop the client",
+            "A replication client uses a node's name as its `application_name`. Without the commit "
+            "module, PostgreSQL counts it for the quorum, so a failover can lose acknowledged "
+            "writes.",
+            "Stop that client, or give it another `application_name`",
         ),
     ),
     "guides/failures.md#backup-warnings": (
         ProblemCode(
             "no-repository",
             WARNING,
-            "A cluster on real hosts has no backups.",
-            "Set `BACKUP_REPO`",
+            "A cluster on real hosts has no backups, so data that is deleted by mistake cannot be "
+            "restored.",
+            "[Set up backups](guides/backups.md#set-up-backups)",
             stops_heartbeat=True,
         ),
         ProblemCode(
-            "no-backup", WARNING, "There is no backup yet.", "`pgha backup`", stops_heartbeat=True
+            "no-backup",
+            WARNING,
+            "There is a repository, but no backup in it yet.",
+            "Run `pgha backup`",
+            stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-failed",
             WARNING,
-            "The last backup failed.",
-            "`pgha backup`",
+            "The last attempt failed. The message includes the error.",
+            "Remove the cause, which `pgha logs` shows in full, and run `pgha backup`",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-old",
             WARNING,
-            "The last backup is 8 days old; 26 hours with `BACKUP_SCHEDULE`.",
-            "`pgha backup`",
+            "The last backup is 8 days old, or 26 hours if you have set `BACKUP_SCHEDULE`.",
+            "Run `pgha backup`, and look in `pgha logs` for why the scheduled one did not run",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-stuck",
             WARNING,
-            "The repository cannot be used.",
-            "Repair it, or change `BACKUP_REPO`",
+            "The repository cannot be used, for example because it is unreachable or its mount is "
+            "missing.",
+            "Check its credentials, [its mount](reference/backups.md#a-mount-is-missing), and [its "
+            "`archive.info` and "
+            "`backup.info`](reference/backups.md#archiveinfo-or-backupinfo-is-missing). If it is "
+            "lost, set `BACKUP_REPO` to another location, and run `pgha apply`",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-behind",
             WARNING,
-            "1 GB of WAL is waiting for upload.",
-            "Check the connection to the repository",
+            "At least 1 GB of WAL is waiting for upload. If all hosts were lost now, those commits "
+            "would be lost too.",
+            "Repair the connection to the repository [before the nodes must drop "
+            "WAL](reference/backups.md#the-repository-is-unreachable)",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-gap",
             WARNING,
-            "WAL since the last backup is lost.",
-            "`pgha backup --full`",
+            "WAL is missing or damaged in the repository, and no node has it. You cannot restore "
+            "to a time after the gap.",
+            "Run `pgha backup --full`, which makes later times restorable again. You can still "
+            "[restore up to the gap](reference/backups.md#wal-or-a-backup-is-damaged)",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-incomplete",
             WARNING,
-            "Files that the last backup needs are gone.",
-            "`pgha backup --full`",
+            "Files that the last backup needs are gone from the repository.",
+            "Run `pgha backup --full`",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-damaged",
             WARNING,
-            "The last backup has corrupt pages.",
-            "`pgha verify`, then `pgha backup --full`",
+            "The last backup contains corrupt pages, and so does the node that it was taken from.",
+            "Find that node with `pgha verify`, [repair it](guides/failures.md#corrupt-data), and "
+            "run `pgha backup --full`",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "backup-future",
             WARNING,
-            "A wrong clock has dated a backup in the future.",
-            "`pgha backup --expire`",
+            "A wrong clock has dated a backup in the future. No backup can be taken before that "
+            "time.",
+            "Correct the hosts' clocks, and run `pgha backup --expire`, which deletes that backup",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "rehearsal-failed",
             WARNING,
-            "The last backup could not be restored.",
-            "`pgha backup --full`; rehearse again",
+            "The last [test restore](guides/backups.md#test-backups) failed, or one of your SQL "
+            "checks failed on it.",
+            "Read the error in the message, or `/etc/pgpool2/pgha/rehearsal.log` in the container "
+            "that ran the test. If the backup is at fault, run `pgha backup --full`. Then run "
+            "`pgha restore --rehearse`",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "retention-lowered",
             WARNING,
-            "A lower retention will delete backups.",
-            "Raise it, or `pgha backup --expire`",
+            "The env file keeps fewer backups than before. [After a "
+            "week](guides/backups.md#lower-the-retention), the others are deleted.",
+            "Raise the value again and run `pgha apply`, or confirm it with `pgha backup --expire`",
         ),
         ProblemCode(
             "cluster-duplicate",
             WARNING,
-            "Two clusters of one name write to the repository.",
-            "Shut one down",
+            "Two clusters of the same name write to the repository, such as the old hosts after a "
+            "disaster recovery. Applications may be writing to either.",
+            "Shut down the hosts of the one that you do not use. `pgha backups` lists both",
         ),
     ),
     "guides/failures.md#certificates-and-passwords": (
         ProblemCode(
             "certificate-ends",
             WARNING,
-            "A certificate expires within 30 days. Expired on the primary: `down`.",
-            "Renew it",
+            "A certificate expires within 30 days, has expired, or cannot be read. If the "
+            "primary's has expired, the cluster counts as down.",
+            "The nodes [renew their own certificates](reference/security.md#tls), so run `pgha "
+            "certificates` to see why that failed. If you use `TLS_FILES`, replace those files, "
+            "and run `pgha apply`",
             varies=True,
         ),
         ProblemCode(
             "default-passwords",
             UNMONITORED,
-            "A password has its public default.",
-            "Change it; `pgha apply`",
+            "One of the cluster's own passwords has its publicly known default.",
+            "Run [`pgha passwords`](guides/connections.md#the-clusters-own-passwords), which "
+            "replaces the defaults with random passwords",
         ),
         ProblemCode(
             "other-password",
             UNMONITORED,
-            "A password in the env file differs from the role's.",
-            "Correct it, or `pgha apply`",
+            "A password in the env file differs from the one that the role has in the cluster.",
+            "If your env file is outdated, correct it. If you meant to change the password, run "
+            "`pgha apply`",
         ),
         ProblemCode(
-            "env-file-open", UNMONITORED, "Other users can read the env file.", "`chmod 600`"
+            "env-file-open",
+            UNMONITORED,
+            "Other users of your machine can read the env file, which contains passwords.",
+            "Run `chmod 600 env/prod.env`",
         ),
     ),
     "guides/failures.md#a-move-from-another-server-does-not-finish": (
         ProblemCode(
             "move-following",
             NOTICE,
-            "A database follows a source server by logical replication.",
-            "`pgha move.finish`",
+            "A database is being copied, or follows the source by logical replication. This is the "
+            "normal state of a move.",
+            "When it has caught up, take over with `pgha move.finish`",
         ),
         ProblemCode(
             "following-server",
             DOWN,
-            "The nodes are standbys of another server.",
-            "`pgha init --from … --take-over`",
+            "The nodes are physical standbys of the source. This is normal too, but the cluster "
+            "counts as down, because it serves no clients yet.",
+            "When they have caught up, take over with `pgha move.finish`",
         ),
         ProblemCode(
             "not-following-server",
             DOWN,
-            "A standby of another server receives no WAL.",
-            "`pgha init --from … --follow`",
+            "A node that should be a standby of the source receives no WAL. Its slot can fill the "
+            "source's disk.",
+            "Check that the node can connect to the source. If the source has failed over, run "
+            "`pgha move.start --physical` again",
         ),
         ProblemCode(
             "move-failing",
             WARNING,
-            "A database that is moving in receives no changes.",
-            "The message names the cause",
+            "A database receives no changes, its copy was interrupted, or the source has lost its "
+            "slot.",
+            "Remove the cause that the message names, and run the printed command. `pgha "
+            "move.cancel` gives up the move",
         ),
         ProblemCode(
             "move-drift",
             WARNING,
-            "A moving database's schema differs from the source's.",
-            "Run the same DDL here",
+            "The schema has changed on the source, and logical replication does not copy DDL. "
+            "`pgha move.finish` refuses until both match.",
+            "Run the same statements here with `pgha psql`, as the same owner",
         ),
         ProblemCode(
             "move-retaining",
             WARNING,
-            "The source of a move retains over 1 GiB of WAL.",
-            "Wait, or `pgha move.cancel`",
+            "The source keeps more than 1 GiB of WAL for the move, which may fill its disk.",
+            "Let the move catch up, or run `pgha move.cancel`",
         ),
         ProblemCode(
-            "move-interrupted", WARNING, "A take-over was interrupted.", "`pgha move.finish`"
+            "move-interrupted",
+            WARNING,
+            "A take-over began but did not finish.",
+            "Run `pgha move.finish` again",
         ),
     ),
     "guides/failures.md#it-keeps-failing-over": (
         ProblemCode(
             "crash-loop",
             WARNING,
-            "A process has crashed three times in 10 minutes.",
-            "`pgha logs`; check the memory",
+            "PostgreSQL or another process of the node has crashed three times in 10 minutes.",
+            'Read `pgha logs`. If the log says "signal 9", the cause is usually [lack of '
+            "memory](guides/failures.md#postgresql-runs-out-of-memory). Otherwise stop running the "
+            "statement that the log names, and run `pgha update`",
             stops_heartbeat=True,
             concerns=_SERVER,
         ),
@@ -697,13 +849,16 @@ _BY_SECTION = {
             "wraparound",
             WARNING,
             "A transaction or multixact ID is 500 million old.",
-            "Release it if it is held; `VACUUM`",
+            "Release what holds the oldest ID with the printed command. Then run `pgha psql NAME "
+            "-c VACUUM` for each database that `status` names",
         ),
         ProblemCode(
             "wraparound-near",
             WARNING,
-            "The XID age is 1,500 million; writes stop at 2,100.",
-            "Release the XID; `VACUUM`",
+            "A transaction or multixact ID is 1,500 million old. At about 2,100 million PostgreSQL "
+            "refuses writes.",
+            "Release what holds the oldest ID with the printed command. Then run `pgha psql NAME "
+            "-c VACUUM` for each database that `status` names",
             grows_from="wraparound",
         ),
     ),
@@ -711,8 +866,10 @@ _BY_SECTION = {
         ProblemCode(
             "wal-unreadable",
             DEGRADED,
-            "The witness cannot read its WAL, so a failover cannot use it.",
-            "`pgha recovery`",
+            "The witness cannot read its own WAL, so the next failover may fail.",
+            "If its files are damaged, run `pgha recovery`. If `pg_waldump` does not run at all, "
+            "remove the container and run `pgha start`. If its image has a newer major version "
+            "than the cluster, run `pgha build` and `pgha apply`",
             concerns=_FOLLOWER,
         ),
     ),
@@ -720,39 +877,55 @@ _BY_SECTION = {
         ProblemCode(
             "command-running",
             NOTICE,
-            "Another operator's command holds the cluster's lock.",
-            "Wait",
+            "Another operator's command holds the cluster's lock. The message says whose it is.",
+            "Wait until it ends",
         ),
         ProblemCode(
             "init-unfinished",
             DEGRADED,
-            "Creating the cluster or a node was interrupted.",
-            "Run that command again",
+            "Creating the cluster or a node was interrupted, and that node cannot take part in a "
+            "failover yet.",
+            "Run the printed command, which finishes the work",
             concerns=_SERVER,
         ),
-        ProblemCode("upgrading", DEGRADED, "A major upgrade is in progress.", "Wait"),
         ProblemCode(
-            "upgrade-unfinished", DEGRADED, "A major upgrade was interrupted.", "`pgha upgrade`"
+            "upgrading", DEGRADED, "A major upgrade is running.", "Wait, with `pgha status --watch`"
+        ),
+        ProblemCode(
+            "upgrade-unfinished",
+            DEGRADED,
+            "A major upgrade [was interrupted](guides/major-upgrade.md#if-it-fails). The cluster "
+            "may stay stopped until you act.",
+            "Run `pgha upgrade` to finish it, or `pgha upgrade --back` to return to the old "
+            "version",
         ),
     ),
     "guides/failures.md#corrupt-data": (
         ProblemCode(
             "checksum-failure",
             DEGRADED,
-            "The node has a corrupt page.",
-            "Rebuild the node from a sound one",
+            "PostgreSQL has read a damaged page on the node. This is reported until the node is "
+            "rebuilt or passes `pgha verify`.",
+            "Run `pgha recovery --node NODE --force`. If the node is the primary, first verify a "
+            "standby, and switch over to it",
         ),
         ProblemCode(
             "files-missing",
             DEGRADED,
-            "A database has lost a file.",
-            "Rebuild the node from a sound one",
+            "A database or a table has lost a file on the node. This is reported until the node is "
+            "rebuilt, or until you drop the table or rebuild the index, even if [the file "
+            "reappears](guides/contents.md#missing-files).",
+            "Run `pgha recovery --node NODE --force`. If the node is the primary, first verify a "
+            "standby, and switch over to it",
             concerns=_SERVER,
         ),
     ),
     "guides/switchover.md#which-standby-takes-over": (
         ProblemCode(
-            "never-primary", WARNING, "The primary is listed in `NEVER_PRIMARY`.", "`pgha failover`"
+            "never-primary",
+            WARNING,
+            "The primary is listed in `NEVER_PRIMARY`.",
+            "Run `pgha failover`",
         ),
     ),
     "guides/monitoring.md#health-checks-and-alerts": (
@@ -760,59 +933,73 @@ _BY_SECTION = {
             "notify-failing",
             WARNING,
             "Alerts have been undeliverable for 30 s.",
-            "`pgha notify --test`",
+            "Run `pgha notify --test` to see the error. Then correct the URL, or let the hosts "
+            "connect to that service",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "heartbeat-failing",
             WARNING,
             "Requests to `HEARTBEAT_URL` have failed for 30 s.",
-            "`pgha notify --test`",
+            "Run `pgha notify --test` to see the error. Then correct the URL, or let the hosts "
+            "connect to that service",
         ),
     ),
     "guides/monitoring.md#probes-and-automatic-restarts": (
         ProblemCode(
             "process-hung",
             WARNING,
-            "A process was restarted or resumed in the last 10 minutes.",
-            "`pgha logs`",
+            "The node has restarted or resumed a process in the last 10 minutes.",
+            "Nothing, if it happens once. Otherwise look for the cause with `pgha logs --node "
+            "NODE`",
         ),
         ProblemCode(
             "check-stale",
             WARNING,
-            "Probes or the monitor have had no result for 90 s.",
-            "`pgha restart --node NODE`",
+            "The probes or the monitor have had no result for 90 s, so a fault could go unnoticed.",
+            "Run `pgha restart --node NODE`",
             stops_heartbeat=True,
         ),
         ProblemCode(
             "check-blocked",
             WARNING,
-            "PostgreSQL has refused the probes' login for a minute.",
-            "`pgha doctor`",
+            "PostgreSQL has refused the probes' login for a minute. The message gives the reason.",
+            "Run `pgha doctor`",
             stops_heartbeat=True,
         ),
     ),
     "guides/monitoring.md#slow-and-blocked-queries": (
         ProblemCode(
-            "blocked", WARNING, "A session has waited for a lock for 5 minutes.", "`pgha top`"
+            "blocked",
+            WARNING,
+            "A session has waited for a lock for 5 minutes.",
+            "Find the session that holds the lock with `pgha top`, and end it with `pgha cancel "
+            "PID --terminate`",
         ),
         ProblemCode(
-            "old-transaction", WARNING, "A transaction has been open for 15 minutes.", "`pgha top`"
+            "old-transaction",
+            WARNING,
+            "A transaction has been open for 15 minutes. Until it ends, `VACUUM` cannot remove the "
+            "rows that it can still see.",
+            "Find it with `pgha top`, and end it unless you need it",
         ),
     ),
     "guides/monitoring.md#replication-lag": (
         ProblemCode(
             "lagging",
             DEGRADED,
-            "The node is streaming, but far behind the primary.",
-            "Wait; check its disk and network",
+            "The node is streaming, but needs more than 10 s to receive and replay the rest.",
+            "Wait. If it keeps lagging, check its disk and its link to the primary",
             concerns=_SERVER,
         ),
         ProblemCode(
             "replay-lag",
             WARNING,
-            "A standby's WAL replay is 30 s behind.",
-            "Resume or restart it if it is stuck",
+            "A standby's replay is 30 s behind, however little WAL that is. The message gives the "
+            "cause if the node knows it.",
+            "If replay waits for a query on the standby, find it with `pgha top --node NODE`, and "
+            "cancel it. If replay is paused or stuck, run the printed command, which resumes it or "
+            "restarts the node",
             concerns=_SERVER,
         ),
     ),
@@ -820,20 +1007,23 @@ _BY_SECTION = {
         ProblemCode(
             "unapplied",
             NOTICE,
-            "The env file has changes that the nodes do not have.",
-            "`pgha apply`",
+            "The env file has settings that the nodes do not have yet.",
+            "Run `pgha apply`",
         ),
         ProblemCode(
             "other-nodes",
             DEGRADED,
-            "The env file lists different nodes from the cluster's.",
-            "`pgha apply`",
+            "The env file lists different nodes from those that the cluster has.",
+            "Run `pgha apply` to [add or remove "
+            "them](guides/nodes.md#add-remove-or-replace-a-node), or revert the list in the env "
+            "file",
         ),
         ProblemCode(
             "image",
             NOTICE,
-            "A container's image differs from its host's, or the other nodes'.",
-            "`pgha apply`",
+            "A container runs an older image than its host has, or a different one from the other "
+            "nodes.",
+            "Run `pgha apply`. If the message advises `pgha build`, run that first",
         ),
     ),
     "guides/changes.md#edits-by-hand": (
@@ -841,7 +1031,7 @@ _BY_SECTION = {
             "edited-by-hand",
             WARNING,
             "A node has settings or access rules that pgha did not write.",
-            "`pgha apply`",
+            "Run `pgha apply`",
         ),
     ),
     "guides/updates.md#if-it-goes-back": (
@@ -849,7 +1039,7 @@ _BY_SECTION = {
             "update-reverted",
             WARNING,
             "The last update was rejected or undone.",
-            "`pgha update` later, or `pgha update --retry`",
+            "Run `pgha update` later, or `pgha update --retry`",
         ),
     ),
     "guides/updates.md#if-it-is-interrupted": (
@@ -857,7 +1047,7 @@ _BY_SECTION = {
             "update-unfinished",
             UNMONITORED,
             "An update is running, or was interrupted.",
-            "The same `pgha update` again",
+            "Run the same `pgha update` again",
         ),
     ),
     "guides/secrets.md#if-it-is-interrupted": (
@@ -865,44 +1055,47 @@ _BY_SECTION = {
             "rotation-unfinished",
             UNMONITORED,
             "A rotation of secrets is running, or was interrupted.",
-            "`pgha rotate`",
+            "Run `pgha rotate`",
         ),
         ProblemCode(
             "ca-changing",
             UNMONITORED,
             "The first step of a change of the CA is done, and the second is not.",
-            "Give clients the new CA file, then `pgha rotate --ca --finish`",
+            "Give the clients the new CA file, and then run `pgha rotate --ca --finish`",
         ),
     ),
     "guides/updates.md#when-to-update": (
         ProblemCode(
             "image-old",
             WARNING,
-            "The image's packages are 60 days old.",
-            "`pgha update`",
+            "The image's packages were downloaded more than 60 days ago.",
+            "Run `pgha update`",
         ),
         ProblemCode(
             "image-vulnerable",
             WARNING,
-            "A running program has a known vulnerability.",
-            "`pgha update`",
+            "A running program has a [published "
+            "vulnerability](reference/security.md#published-vulnerabilities).",
+            "Run `pgha update`, which says so if the mirror has no fix yet",
         ),
         ProblemCode(
             "pooler-vulnerable",
             WARNING,
             "PgBouncer is missing a security fix.",
-            "`pgha update`",
+            "Run `pgha update`. If untrusted clients could reach PgBouncer, change all passwords "
+            "afterwards",
         ),
         ProblemCode(
             "commits-unprotected",
             WARNING,
-            "PostgreSQL runs without the commit module.",
-            "`pgha build`, `pgha apply`",
+            "PostgreSQL runs without pgha's commit module, so a failover can lose [a commit that a "
+            "client has cancelled](reference/guarantees.md#cancelled-commits).",
+            "[Upgrade pgha's image](guides/upgrading.md) with `pgha build` and `pgha apply`",
         ),
     ),
     "guides/changes.md#take-a-host-out-for-maintenance": (
         ProblemCode(
-            "drained", NOTICE, "A node is down for maintenance.", "`pgha drain NODE --end`"
+            "drained", NOTICE, "A node is down for maintenance.", "Run `pgha drain NODE --end`"
         ),
         ProblemCode(
             "drain-unfinished",
@@ -912,10 +1105,12 @@ _BY_SECTION = {
         ),
     ),
     "guides/changes.md#reboot-all-hosts": (
-        ProblemCode("rebooting", NOTICE, "`reboot` has hosts left.", "`pgha reboot`"),
+        ProblemCode(
+            "rebooting", NOTICE, "`pgha reboot` has hosts left to reboot.", "Run `pgha reboot`"
+        ),
     ),
     "guides/changes.md#pause-automatic-failover": (
-        ProblemCode("paused", NOTICE, "Automatic failover is paused.", "`pgha resume`"),
+        ProblemCode("paused", NOTICE, "Automatic failover is paused.", "Run `pgha resume`"),
     ),
     "guides/changes.md#rejected-logins": (
         ProblemCode(
@@ -938,53 +1133,62 @@ _BY_SECTION = {
             "library-missing",
             WARNING,
             "The image cannot load a library that a database uses.",
-            "Add it to `EXTENSIONS`",
+            "Add its extension to `EXTENSIONS`, or its package to `EXTRA_PACKAGES`, and run `pgha "
+            "build` and `pgha apply`",
         ),
     ),
     "guides/contents.md#vacuum-while-a-standby-is-away": (
         ProblemCode(
             "vacuum-held",
             WARNING,
-            "An absent standby's slot keeps `VACUUM` from removing dead rows.",
-            "Bring the standby back",
+            "After a minute, an absent standby's slot still keeps `VACUUM` from removing dead "
+            "rows, so tables grow. Either the primary runs an older image, which does not release "
+            "them, or `pgha logs` shows why it failed to.",
+            "Bring the standby back, or remove it from the cluster",
         ),
         ProblemCode(
             "catalog-vacuum-held",
             NOTICE,
-            "An absent standby's logical slots keep `VACUUM` from cleaning the system catalogs.",
-            "Bring the standby back",
+            "An absent standby has [logical slots](reference/postgresql.md#logical-replication), "
+            "which would be lost without the old rows of the system catalogs. Only the catalogs "
+            "grow.",
+            "Bring the standby back, or remove it from the cluster",
         ),
     ),
     "guides/contents.md#sequences-that-are-running-out": (
         ProblemCode(
             "sequence-low",
             WARNING,
-            "A sequence or its column has used 80 % of its range.",
-            "The printed `ALTER`",
+            "A sequence has used 80 % of its range, or of the range of a column that stores its "
+            "values. Inserts fail once the range is used up.",
+            "Run the printed `ALTER` statements, which raise the limit",
         ),
     ),
     "guides/contents.md#failing-subscriptions": (
         ProblemCode(
             "subscription-failing",
             WARNING,
-            "A subscription has failed or been disconnected for 30 s.",
-            "`pgha logs`",
+            "For about 30 s, a subscription has had continuous errors, no connection to its "
+            "publisher, or no worker for its initial copy.",
+            "Find the error with `pgha logs`, and remove its cause",
         ),
     ),
     "guides/contents.md#temporary-files": (
         ProblemCode(
             "temp-files",
             WARNING,
-            "Temporary files nearly filled the disk in the last 10 minutes.",
-            "`pgha logs`",
+            "Temporary files nearly filled the disk in the last 10 minutes, so the node terminated "
+            "a session.",
+            "Find its statement with `pgha logs --node NODE --since 15m`",
         ),
     ),
     "guides/sizing.md#the-lock-table": (
         ProblemCode(
             "locks-low",
             WARNING,
-            "A dump would fill 80 % of the lock table.",
-            "Raise `max_locks_per_transaction`",
+            "A database's tables and sequences would fill 80 % of the lock table in a dump.",
+            "Set `max_locks_per_transaction` to the value that the message names, and run `pgha "
+            "apply`",
         ),
     ),
     "reference/images.md#which-pgbouncer-is-in-it": (
@@ -992,7 +1196,7 @@ _BY_SECTION = {
             "pooler-unpatched",
             WARNING,
             "PgBouncer is running without pgha's patch.",
-            "Update pgha; `pgha build`",
+            "Update pgha, and run `pgha build`",
         ),
     ),
     "reference/pgpool.md#number-of-clients": (
@@ -1004,7 +1208,7 @@ _BY_SECTION = {
         ),
     ),
 }
-DECLARED = tuple(each for section in _BY_SECTION.values() for each in section)
+DECLARED = tuple(each for section in BY_SECTION.values() for each in section)
 _BY_CODE = {each.code: tuple(d for d in DECLARED if d.code == each.code) for each in DECLARED}
 
 
@@ -1027,8 +1231,15 @@ def concerned_processes(code: str) -> tuple[Process, ...]:
 
 
 def rows() -> list[tuple[str, ...]]:
-    """Return code, severity, meaning and remedy, sorted by code."""
-    return sorted((each.code, each.severity.value, each.meaning, each.remedy) for each in DECLARED)
+    """Return code, severity, meaning and remedy, as text for a terminal, sorted by code."""
+    return sorted(
+        (each.code, each.severity.value, _plain(each.meaning), _plain(each.remedy))
+        for each in DECLARED
+    )
+
+
+def _plain(markdown: str) -> str:
+    return re.sub(r"\[([^\]]+)\]\(([^)]+)\)", r"\1 (docs/\2)", markdown)
 
 
 def guide(code: str) -> str:
@@ -1036,4 +1247,4 @@ def guide(code: str) -> str:
 
     Raises KeyError for an unknown code.
     """
-    return {each.code: link for link, section in _BY_SECTION.items() for each in section}[code]
+    return {each.code: link for link, section in BY_SECTION.items() for each in section}[code]

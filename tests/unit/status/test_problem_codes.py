@@ -1,4 +1,4 @@
-"""The manual's table has exactly the codes that `status` reports, and explains each."""
+"""The manual's tables have exactly the codes that `status` reports, and explain each."""
 
 import re
 from pathlib import Path
@@ -15,6 +15,7 @@ from tests.unit.builders import cluster, primary, standby, witness
 PACKAGE = Path(__file__).parents[3] / "pgha"
 DOCS = PACKAGE.parent / "docs"
 CODES = sorted({row[0] for row in rows()})
+PAGES_WITH_OLD_TABLES = {"changes.md", "updates.md"}
 OTHER_MODULES = (
     "checks/verdict",
     "checks/managers",
@@ -70,12 +71,37 @@ def sections(page):
 
 
 @pytest.mark.parametrize("code", CODES)
-def test_each_code_links_to_an_existing_section_that_names_it(code):
+def test_each_code_links_to_an_existing_section_that_names_it_or_links_to_its_table(code):
     page, _, anchor = guide(code).partition("#")
     assert anchor, f"{code} links to the whole of {page}"
     found = sections(page)
     assert anchor in found, f"{page} has no heading #{anchor}"
-    assert f"`{code}`" in found[anchor], f"{page}#{anchor} does not mention {code}"
+    tables = sections("reference/problems.md")
+    linked = (tables[each] for each in re.findall(r"problems\.md#([\w-]+)", found[anchor]))
+    assert f"`{code}`" in "".join((found[anchor], *linked)), f"{page}#{anchor} omits {code}"
+
+
+def lists_problem_codes(table):
+    """Tell whether most rows begin with a code. A few codes are also names of other things."""
+    cells = [line.split("|")[1] for line in table.splitlines()[2:]]
+    named = [cell for cell in cells if (it := re.match(r" \[?`([\w-]+)`", cell)) and it[1] in CODES]
+    return len(named) > len(cells) / 2
+
+
+def test_only_the_generated_page_has_tables_of_problem_codes():
+    found = {
+        page.name
+        for page in (DOCS.parent / "README.md", *DOCS.rglob("*.md"))
+        if any(map(lists_problem_codes, re.findall(r"(?m)(?:^\|.*\n)+", page.read_text())))
+    }
+    assert found - PAGES_WITH_OLD_TABLES == {"problems.md"}
+
+
+def test_help_prints_the_whole_remedy_with_links_as_paths():
+    said = " ".join(explain("backup-stuck"))
+    assert "its mount (docs/reference/backups.md#a-mount-is-missing)" in said
+    assert "set `BACKUP_REPO` to another location, and run `pgha apply`." in said
+    assert [code for code in CODES if re.search(r"\]\(|\.\.", " ".join(explain(code)))] == []
 
 
 def test_help_and_the_reference_page_show_each_link_unbroken():
