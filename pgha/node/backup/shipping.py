@@ -84,6 +84,7 @@ class Shipping:
 
     place: the stanza's state at the last check; None until the primary has created the stanza.
     status: the backup status that `pgha status` shows.
+    listed_at: the monotonic time at which the backups in that status were listed.
     """
 
     def __init__(self, node: Node) -> None:
@@ -98,6 +99,7 @@ class Shipping:
         self._duplicates, self._advances = Duplicates(), False
         self.stanza_state: StanzaState | None = None
         self.status = Backups(life="")
+        self.listed_at = self._listing_began = float("-inf")
 
     def check_soon(self) -> None:
         """Force a check of the repository, because it changed or a fresh status is needed."""
@@ -174,6 +176,7 @@ class Shipping:
 
         If the stanza is new and this node is the primary, create it.
         """
+        self._listing_began = time.monotonic()
         self._store = Store(lost_files.without_recorded_losses)
         stanza = local.stanza_of(self._node.cluster, writer, self._store)
         self.status = replace(self.status, life=stanza)
@@ -320,6 +323,7 @@ class Shipping:
             duplicates=self._duplicates.running,
             lowered=_lowered_retention(self._retention),
         )
+        self.listed_at = self._listing_began
 
     def shipped_range(self, *, inherited: bool = False) -> tuple[TimelineRanges, int, int] | None:
         """Return the timelines, and the LSNs between which the repository must have the WAL by now.

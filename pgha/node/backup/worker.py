@@ -95,6 +95,8 @@ class Worker:
         self._rehearsal: Rehearsal | None = rehearsing.last_result()
         # When the last backup began, and the earliest monotonic time to retry a failed one.
         self._last_backup_at = self._retry_at = 0.0
+        # The last monotonic time at which the scheduled backups were another node's job.
+        self._others_job_at = float("-inf")
         self._written_status = self._logged_error = ""
         self._lock, own = threading.Lock(), selected.files()
         wal = (directory / "*" for directory in local.watched_directories(node))
@@ -160,13 +162,15 @@ class Worker:
 
     def _due_job(self, view: ClusterView) -> Request | None:
         """Return the job that BACKUP_SCHEDULE or BACKUP_REHEARSE makes due on this node, if any."""
-        status, node = self._shipping.status, self._node
+        listed_at, status, node = self._shipping.listed_at, self._shipping.status, self._node
         # Without a successful check of the repository, the existing backups are unknown.
         if status.checked_at is None or status.error:
             return None
         if node.kind == "witness":
             return Request("", rehearse=True) if self._rehearsal_is_due() else None
         mine = duty.backup_source(node.nodes, view.alive, view.primary) == node.node
+        if not mine:
+            self._others_job_at = time.monotonic()
         if not mine or self._shipping.stanza_state is None:
             return None
         now = time.time()
@@ -175,6 +179,10 @@ class Worker:
         due = time.monotonic() >= self._retry_at and catalog.scheduled_backup_is_due(
             node.backup_schedule, began, now
         )
+        if due and listed_at < self._others_job_at:
+            # The other node may have taken this backup since the repository was last listed.
+            self._check_soon()
+            return None
         return Request("") if due else None
 
     def _rehearsal_is_due(self) -> bool:

@@ -42,7 +42,7 @@ def made(tmp_path, monkeypatch):
     monkeypatch.setattr(worker.rehearsing, "last_result", lambda: None)
     monkeypatch.setattr(worker.scratch, "remove_unused", lambda _archive: None)
 
-    def day(*ends, takes_s=0, begun_at=0.0):
+    def day(*ends, takes_s=0, begun_at=0.0, primary_until=-1.0, other_backup_at=1.0):
         clock, tries, ending = [0.0], [], itertools.chain(ends, itertools.repeat(""))
 
         def make(_node, _stanza, _primary, wanted, _tell):
@@ -56,10 +56,19 @@ def made(tmp_path, monkeypatch):
             if clock[0] > DAY:
                 raise DayIsOver
 
+        def list_backups():
+            shipping.listed_at = clock[0]
+            shipping.status = Backups(checked_at=1.0, newest=other_backup_at)
+
+        def view(_node):
+            primary = "node-1" if clock[0] < primary_until else "node-0"
+            return worker.ClusterView(frozenset(("node-0", "node-1")), primary)
+
         shipping = types.SimpleNamespace(
             status=Backups(checked_at=1.0, newest=1.0),
+            listed_at=0.0,
             stanza_state=None if begun_at else PLACE,
-            check_soon=lambda: None,
+            check_soon=list_backups,
             shipped_range=lambda: None,
         )
         monkeypatch.setattr(worker, "Shipping", lambda _node: shipping)
@@ -69,11 +78,7 @@ def made(tmp_path, monkeypatch):
         events = types.SimpleNamespace(wait=lambda s: sleep(s / 10), notify=lambda: None)
         monkeypatch.setattr(worker, "Events", lambda *_: events)
         monkeypatch.setattr(worker.backup_job, "take_backup", make)
-        monkeypatch.setattr(
-            worker,
-            "read_cluster_view",
-            lambda _: worker.ClusterView(frozenset(("node-0", "node-1")), "node-0"),
-        )
+        monkeypatch.setattr(worker, "read_cluster_view", view)
         with pytest.raises(DayIsOver):
             worker.Worker(NODE).job_loop()
         return tries
@@ -97,6 +102,14 @@ def test_scheduled_backup_waits_until_the_primary_has_created_the_stanza(made):
     assert made(begun_at=TIME + 3600) == [60]
 
 
+def test_a_demoted_primary_does_not_repeat_the_backup_that_the_other_node_has_taken(made):
+    assert made(primary_until=TIME + 120, other_backup_at=TIME + 60) == []
+
+
+def test_a_demoted_primary_takes_the_backup_that_the_other_node_has_missed(made):
+    assert made(primary_until=TIME + 120) == [2]
+
+
 def test_requested_backup_waits_briefly_for_the_stanza(made):
     worker.selected.files().wanted.write_text('{"request": "just after init"}')
     assert made(begun_at=120)[0] == 2 - TIME / 60
@@ -116,7 +129,7 @@ def test_requested_backup_reports_an_error_if_the_stanza_is_never_created(made):
     ("days", "newest", "is_due"), [(1, 1.0, True), (1, None, False), (0, 1.0, False)]
 )
 def test_the_witness_rehearses_once_there_is_a_backup(made, monkeypatch, days, newest, is_due):
-    shipping = types.SimpleNamespace(status=Backups(checked_at=1.0, newest=newest))
+    shipping = types.SimpleNamespace(status=Backups(checked_at=1.0, newest=newest), listed_at=0.0)
     monkeypatch.setattr(worker, "Shipping", lambda _node: shipping)
     witness = worker.Worker(
         types.SimpleNamespace(kind="witness", archive="", backup_rehearse_days=days)
