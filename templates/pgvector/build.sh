@@ -28,7 +28,8 @@ give_up() {
 
 ! is_fixed "$(dpkg-query -W -f '${source:Version}' "$package" 2> /dev/null)" || exit 0
 
-# A mirror's Release file of testing may have expired. A stale index can only offer an old version.
+# A mirror's Release file of testing may have expired. A stale index may name an old version, or one
+# whose files are gone. The image then keeps the vulnerable package, and `build` warns of that.
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
 options="signed-by=/usr/share/keyrings/debian-archive-keyring.gpg check-valid-until=no"
 # `doctor` looks there for a newer version. A mirror's URL may contain a password.
