@@ -141,7 +141,8 @@ class Settings:
     witness_node: str = variable(
         kinds.MAYBE_HOST_NAME,
         "",
-        "The witness: a voting node that stores recent WAL but no database. Empty: no witness.",
+        "The witness: a voting node that stores recent WAL but no database. With BACKUP_REHEARSE, "
+        "it needs disk space for twice the database's size. Empty: no witness.",
         counted=Counted.ALWAYS,
     )
     master_ssh: Destination = ssh(
@@ -218,7 +219,7 @@ class Settings:
     pgpool_port: int = variable(
         kinds.SERVICE_PORT,
         "5432",
-        "Pgpool-II's port in each node's container, to which applications usually connect.",
+        "Pgpool-II's port in each node's container.",
         counted=Counted.ALWAYS,
         key=NodeKey("pgpool_port", Cost.RESTART, Written.ALWAYS),
         tradeoff=OLD_ADDRESS_ENDS,

@@ -46,7 +46,7 @@ URL_HELP = {
         "pooler": "Connect through PgBouncer, at POOLER_PORT.",
         "inside": "Print a URL with the internal Docker network address, even if ports are "
         "published on the hosts (PUBLISH).",
-        "read": "Connect directly to a standby, or to the primary if there is none.",
+        "read": "Connect to a standby, or to the primary if there is none.",
     },
 )
 def dsn(

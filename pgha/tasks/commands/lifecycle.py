@@ -62,7 +62,7 @@ def source_password(file: str | None) -> Secret | None:
     repeatable=("database", "schema"),
     help={
         "from SOURCE": "Copy the roles and databases of the server postgresql://USER@HOST:PORT/. "
-        "With backup:CLUSTER, restore another cluster's backups, as for a drill.",
+        "With backup:CLUSTER, restore another cluster's backups, as for a practice recovery.",
         "to TARGET": "Recover the lost cluster from its backups: latest, or any target of "
         "`restore`.",
         "life ID": "With --to: which backup history to restore.",
