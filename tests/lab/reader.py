@@ -9,16 +9,17 @@ from lab import Lab
 from lab.image import DOCKER_SUITE
 from lab.layout import USER
 from pgha.settings.load import load
-from tests.integration.cli.manual import INSTALL_COMMANDS, TUTORIAL, blocks
+from tests.integration.cli.manual import missing_lines, tutorial_steps
 from tests.integration.cli.operator_shell import run_in_shell
 from tests.integration.image import IMAGE, SOURCE
 
+_END = "END-OF-A-STEP"
 # Emulates the reader's machine: it knows the hosts by name, has psql (here from the image), and
 # confirms every prompt.
 READERS_MACHINE = f"""
 ssh() {{ command ssh -F "$SSH_CONFIG" "$@"; }}
 pgha() {{
-    case $1 in setup | grow | destroy) set -- "$@" --yes ;; esac
+    case $1 in setup | grow | drill | destroy) set -- "$@" --yes ;; esac
     recorded_pgha "$@"
 }}
 psql() {{
@@ -52,10 +53,15 @@ def run_as_reader(
 
 
 def run_tutorial(lab: Lab, folder: Path, programs: Path) -> None:
-    typed = [
-        b.text for b in blocks("sh") if b.document == TUTORIAL and b.commands != INSTALL_COMMANDS
-    ]
-    assert re.search(r"orders\s+-+\s+3\b", run_as_reader(lab, folder, programs, "".join(typed)))
+    steps = tutorial_steps()
+    said = run_as_reader(lab, folder, programs, "".join(f"{s}echo {_END}\n" for s, _ in steps))
+    outputs = said.split(_END)[:-1]
+    assert [
+        line
+        for (_, shown), out in zip(steps, outputs, strict=True)
+        for line in missing_lines(shown, out)
+    ] == []
+    assert re.search(r"orders\s+-+\s+3\b", said)
     name = load("prod", environ={}, cwd=folder).compose_project_name
     # Other tests have containers on these hosts.
     left = f"docker ps -aqf name={name}; find /data /etc/systemd -name '*{name}*'"

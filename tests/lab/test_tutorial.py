@@ -44,7 +44,7 @@ def folder(fresh: Hosts, tmp_path: Path) -> Iterator[Path]:
 
 
 @first_line
-@completes("new setup grow status apply failback history backups destroy")
+@completes("new setup grow status apply failback history backups drill destroy")
 def test_the_tutorials_commands_grow_one_server_into_a_cluster(fresh: Hosts, folder: Path) -> None:
     run_tutorial(fresh.lab, folder, Path(sys.executable).parent)
 

@@ -43,3 +43,35 @@ def blocks(language: str) -> list[Block]:
             if match[1] == language:
                 found.append(Block(document, line, match[1], match[2]))
     return found
+
+
+def tutorial_steps() -> list[tuple[str, str]]:
+    """Return each block of the tutorial's commands, with the output that is shown after it."""
+    found = re.findall(r"(?ms)^```(\w*)\n(.*?)^```$", TUTORIAL.read_text())
+    (_, installation), *steps = found
+    assert tuple(installation.splitlines()) == INSTALL_COMMANDS
+    assert [language for language, _ in steps] == ["sh", "text"] * (len(steps) // 2)
+    return [(typed, shown) for (_, typed), (_, shown) in zip(steps[::2], steps[1::2], strict=True)]
+
+
+def missing_lines(shown: str, output: str) -> list[str]:
+    """Return the lines of an example that the real output does not have, in that order.
+
+    `…` stands for any text. A number may be another one, unless it is part of a node's name.
+
+    >>> missing_lines("node-0: up after 2 s\\n…\\nnode-1 …", "node-0: up after 0.4 s\\nnode-2 too")
+    ['node-1 …']
+    """
+
+    def plain(line: str) -> str:
+        return re.sub(r"(?<!node-)\d+(?:[.,]\d+)*", "0", " ".join(line.split()))
+
+    lines, missing = list(map(plain, output.splitlines())), []
+    for line in (each for each in shown.splitlines() if each.strip(" …")):
+        pattern = ".*".join(re.escape(part.strip()) for part in plain(line).split("…"))
+        at = next((i for i, real in enumerate(lines) if re.fullmatch(pattern, real)), None)
+        if at is None:
+            missing.append(line)
+        else:
+            del lines[: at + 1]
+    return missing
