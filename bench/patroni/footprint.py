@@ -3,7 +3,8 @@
 It creates each system on this machine, measures it and removes it: this checkout with three nodes,
 poolers and monitors; two Patroni nodes with one etcd; each `--release`; and one node with 1 GB.
 Only one runs at a time, so that they share neither CPU nor memory pages. The figures cover the
-containers of nodes, poolers and etcd, but not HAProxy, the clients or the operator's command.
+containers of nodes, poolers, etcd and one HAProxy, but not the clients or the operator's command.
+A release without `LOCAL_PROXY` is measured without HAProxy.
 
 Needs root, `nsenter`, and the image of `inv build`. A release's image is built once, and kept as
 pgha-bench/COMMIT. The clusters publish their ports, so two runs cannot share a machine.
@@ -104,6 +105,8 @@ def measure_pgha(method: Method, commit: str = "") -> Footprint:
         inv = partial(run_inv_in_checkout, checkout, cluster)
         if (checkout / "pgha/node/monitor").is_dir():
             cluster.change(**PROXY_SETTINGS)
+        if (checkout / "pgha/provision/local_proxy.py").is_file():
+            cluster.change(LOCAL_PROXY="on")
         if commit:
             settings = cluster.change(DOCKER_HUB_IMAGE_NAME=f"pgha-bench/{commit}")
             if not docker("images", "-q", image_name(settings)).strip():
@@ -127,7 +130,7 @@ def measure_pgha(method: Method, commit: str = "") -> Footprint:
 
 
 def measure_one_node(method: Method) -> Footprint:
-    with _cluster(**PROXY_SETTINGS, **ONE_NODE, **NEW_TIMEOUT) as cluster:
+    with _cluster(**PROXY_SETTINGS, **ONE_NODE, **NEW_TIMEOUT, LOCAL_PROXY="on") as cluster:
         cluster.inv("init")
         return Footprint(_measure_idle(_meter_when_healthy(cluster), method))
 
@@ -145,11 +148,8 @@ def measure_patroni(method: Method) -> Footprint:
 
         with patroni.running(network):
             patroni.settle()
-            meter = Meter((*patroni.nodes, patroni.etcd))
-            # Stop HAProxy, because idle pgha is measured without a proxy's health checks too.
-            docker("stop", patroni.proxy)
+            meter = Meter((*patroni.nodes, patroni.etcd, patroni.proxy))
             idle = _measure_idle(meter, method)
-            docker("start", patroni.proxy)
             cluster.client.start()
             like_uri = f"postgresql://{settings.postgres_user}@db/postgres?{DIRECT_OPTIONS}"
             side = events.PatroniSide(patroni, cluster.client, like_uri)
