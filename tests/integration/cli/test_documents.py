@@ -291,10 +291,11 @@ def test_every_link_points_to_an_existing_file_and_heading(document: Path) -> No
 
 
 @first_line
-def test_docs_index_has_at_least_ten_questions_that_link_to_headings() -> None:
-    answers = {(path, anchor) for text, path, anchor in links(INDEX) if text.endswith("?")}
-    assert len(answers) >= 10
-    assert all(anchor in anchors(path) for path, anchor in answers)
+def test_docs_index_leads_with_the_short_path_and_lists_the_rest_by_situation() -> None:
+    first, *others = INDEX.read_text().split("\n## ")[1:]
+    steps = re.findall(r"^\d\. \*\*(.*?)\.\*\*", first, re.MULTILINE)
+    assert steps == ["Set up", "Connect", "Back up", "Be alerted", "Drill", "Update"]
+    assert [section for section in others if not section.startswith("When ")] == []
 
 
 @first_line

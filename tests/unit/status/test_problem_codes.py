@@ -15,7 +15,6 @@ from tests.unit.builders import cluster, primary, standby, witness
 PACKAGE = Path(__file__).parents[3] / "pgha"
 DOCS = PACKAGE.parent / "docs"
 CODES = sorted({row[0] for row in rows()})
-PAGES_WITH_OLD_TABLES = {"changes.md", "updates.md"}
 OTHER_MODULES = (
     "checks/verdict",
     "checks/managers",
@@ -94,7 +93,7 @@ def test_only_the_generated_page_has_tables_of_problem_codes():
         for page in (DOCS.parent / "README.md", *DOCS.rglob("*.md"))
         if any(map(lists_problem_codes, re.findall(r"(?m)(?:^\|.*\n)+", page.read_text())))
     }
-    assert found - PAGES_WITH_OLD_TABLES == {"problems.md"}
+    assert found == {"problems.md"}
 
 
 def test_help_prints_the_whole_remedy_with_links_as_paths():
