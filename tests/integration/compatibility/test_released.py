@@ -154,7 +154,7 @@ def test_current_commands_work_on_an_old_releases_cluster_and_apply_upgrades_it(
         if release == LATEST:
             assert "unapplied" not in [each["code"] for each in cluster.status()["problems"]]
             changes = cluster.inv("apply", "--dry-run", "--json").json["changes"]
-            assert [each["name"] for each in changes] == ["image"]
+            assert [each["name"] for each in changes] == ["image", "sshd_config"]
         cluster.inv("apply")
     assert writing.written is not None
     assert cluster.client.lost(writing.written) == []
