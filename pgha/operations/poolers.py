@@ -131,20 +131,13 @@ def wait_for_login_steps(state: ClusterState, role: str, verifier: Secret | None
 
     verifier: the expected one; None accepts any, for a role that has just been created.
     """
-    text = verifier.reveal() if verifier else '"' + role.replace('"', '""') + '" "'
-    script = ("sh", "-c", _UNTIL_LISTED, "sh", str(paths.POOLER_USERS), _ZERO_KEY)
-    wait = Command(("timeout", f"{LOGIN_S:g}", *script), Secret(f"{text}\n"), "postgres")
-    return tuple(
-        step_on_running_node(
-            f"Wait for PgBouncer on {node.name} to load {role}'s password",
-            node.name,
-            Run(
-                (docker.exec_in(state.topology.node(node.name).container, wait),),
-                fails=f"PgBouncer on {node.name} did not load the password within {LOGIN_S:g} s.",
-            ),
-        )
-        for node in state.answering
-        if node.pooler and (node is state.primary or state.streams(node.name))
+    text = verifier.reveal() if verifier else _start_of_line(role)
+    return _wait_for_user_lists(
+        state,
+        _UNTIL_LISTED,
+        Secret(f"{text}\n"),
+        goal=f"load {role}'s password",
+        failure=f"did not load the password within {LOGIN_S:g} s",
     )
 
 
@@ -153,16 +146,33 @@ def wait_for_logout_steps(state: ClusterState, role: str) -> Stage:
 
     A pooler then disconnects the role's clients by itself.
     """
-    script = ("sh", "-c", _UNTIL_UNLISTED, "sh", str(paths.POOLER_USERS), _ZERO_KEY)
-    line = '"' + role.replace('"', '""') + '" "\n'
-    wait = Command(("timeout", f"{LOGIN_S:g}", *script), line, "postgres")
+    return _wait_for_user_lists(
+        state,
+        _UNTIL_UNLISTED,
+        f"{_start_of_line(role)}\n",
+        goal=f"reject {role}",
+        failure=f"still accepts {role} after {LOGIN_S:g} s",
+    )
+
+
+def _start_of_line(role: str) -> str:
+    """Return the text before a role's password in a pooler's user list."""
+    return '"' + role.replace('"', '""') + '" "'
+
+
+def _wait_for_user_lists(
+    state: ClusterState, until: str, text: str | Secret, *, goal: str, failure: str
+) -> Stage:
+    """Return the steps that run the script `until` on each running pooler's user list."""
+    script = ("sh", "-c", until, "sh", str(paths.POOLER_USERS), _ZERO_KEY)
+    wait = Command(("timeout", f"{LOGIN_S:g}", *script), text, "postgres")
     return tuple(
         step_on_running_node(
-            f"Wait for PgBouncer on {node.name} to reject {role}",
+            f"Wait for PgBouncer on {node.name} to {goal}",
             node.name,
             Run(
                 (docker.exec_in(state.topology.node(node.name).container, wait),),
-                fails=f"PgBouncer on {node.name} still accepts {role} after {LOGIN_S:g} s.",
+                fails=f"PgBouncer on {node.name} {failure}.",
             ),
         )
         for node in state.answering
