@@ -246,9 +246,9 @@ class ChangeRunner:
 
         seconds: how long it took. Containers that stopped meanwhile count as restarted by it.
         """
-        changes = (f"{c.name} from {c.now} to {c.will_be}" for c in plan.changes or ())
-        text = f"{plan.title}: {', '.join(changes)}" if plan.changes else plan.title
-        self.log_event("applied", command, node, text, seconds)
+        from pgha.operations.apply.authors import journal_text
+
+        self.log_event("applied", command, node, journal_text(plan), seconds)
 
     def log_event(
         self, event: str, command: str, node: str, text: str, seconds: float = 0.0
