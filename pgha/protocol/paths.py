@@ -72,8 +72,9 @@ PGPOOL_CONF, POOL_HBA = CONFIG.parent / "pgpool.conf", CONFIG.parent / "pool_hba
 POOLER_CONFIG = (POOLER / "pgbouncer.ini", POOLER / "hba.conf")
 PROXY_CONFIG = (PGPOOL_CONF, POOL_HBA, *POOLER_CONFIG)
 # The files that people edit by hand, each with a copy of what pgha has last written to it.
+APPLIED = CONFIG / "applied"
 AS_APPLIED = {
-    file: CONFIG / "applied" / file.name
+    file: APPLIED / file.name
     for file in (
         *(POSTGRESQL_CONF, SETTINGS_CONF, HBA, CLIENTS_HBA, IDENT),
         *PROXY_CONFIG,

@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import PurePosixPath
 
 from pgha.commands import pgpool
 from pgha.commands.base import Secret
@@ -48,6 +49,9 @@ AUTHORIZED, KNOWN_HOSTS = f"{POSTGRES_HOME_SSH}/authorized_keys", f"{POSTGRES_HO
 POOL_KEY, POOL_PASSWD = f"{ETC}/pgpoolkey", f"{ETC}/pool_passwd"
 MEGABYTE = 1024 * 1024
 APPLIED_COPIES = {str(file): str(copy) for file, copy in paths.AS_APPLIED.items()}
+# The nodes of 0.1.0 lack these directories, and its image gives a missing one to root unless the
+# call names an owner.
+_LATER_DIRECTORIES = (str(paths.APPLIED), str(paths.POOLER))
 # The authorized_keys options for an operator's key.
 OPERATOR_KEY_OPTIONS = "restrict,pty"
 # Another node's key may only request WAL. The shell splits the requested command into arguments,
@@ -108,8 +112,12 @@ def prepare_call(
     """Return the verb call that writes files, and then their copies in `paths.AS_APPLIED`."""
     files = tuple(new_files)
     copies = (replace(f, path=APPLIED_COPIES[f.path]) for f in files if f.path in APPLIED_COPIES)
-    contents = [{**vars(file), "content": file.content.reveal()} for file in (*files, *copies)]
-    return Prepare(stamp, [vars(each) for each in new_directories], contents)
+    files += tuple(copies)
+    parents = {str(PurePosixPath(file.path).parent) for file in files}
+    later = (Directory(path, "postgres", "0700") for path in _LATER_DIRECTORIES if path in parents)
+    directories = dict.fromkeys((*new_directories, *later))
+    contents = [{**vars(file), "content": file.content.reveal()} for file in files]
+    return Prepare(stamp, [vars(each) for each in directories], contents)
 
 
 def node_sizing(provision: Provision, node: Node, memory_bytes: Mapping[str, int]) -> Sizing:
