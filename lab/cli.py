@@ -71,6 +71,8 @@ def _run_up(parsed: argparse.Namespace) -> int:
         f"The lab «{lab.name}» is up{took}: {parsed.hosts} hosts, a registry, "
         f"{_env_file_name(lab)}."
     )
+    include = f'Include "{lab.files.ssh_config}"'
+    _print_message(f"For the tutorial, make this the first line of ~/.ssh/config: {include}")
     both = f"inv build -e {lab.name} && inv init -e {lab.name}"
     _print_message(f"→ inv setup -e {lab.name}" if parsed.bare or parsed.rented else f"→ {both}")
     return 0

@@ -86,6 +86,19 @@ def machine_config(layout: Layout, place: LabHost) -> str:
     return json.dumps(document, indent=4) + "\n"
 
 
+def ssh_config(layout: Layout) -> str:
+    """Return an ssh_config(5) that concerns only the lab's hosts."""
+    return "".join(
+        f"Host {place.name} {place.address}\n"
+        f"  HostName {place.address}\n"
+        f"  User {USER}\n"
+        f'  IdentityFile "{layout.files.key}"\n'
+        "  IdentitiesOnly yes\n"
+        f'  UserKnownHostsFile "{layout.files.known_hosts}"\n'
+        for place in layout.places
+    )
+
+
 def known_hosts(layout: Layout, public_keys: Mapping[str, str]) -> str:
     """Return a known_hosts file with one line per host.
 

@@ -148,6 +148,11 @@ class Files:
         return self.folder / "known_hosts"
 
     @property
+    def ssh_config(self) -> Path:
+        """The file for the user's `~/.ssh/config` to include, so that `ssh node-0` works."""
+        return self.folder / "ssh_config"
+
+    @property
     def key(self) -> Path:
         """The private SSH key with which the user logs in to the hosts."""
         return self.folder / "ssh" / "id_ed25519"

@@ -170,6 +170,7 @@ def _write_files(layout: Layout) -> None:
     where = layout.files
     keys = {p.name: public_key_file(where.host_key(p.name)).read_text() for p in layout.places}
     where.known_hosts.write_text(files.known_hosts(layout, keys))
+    where.ssh_config.write_text(files.ssh_config(layout))
     for place in layout.places:
         config = where.config(place.name)
         config.parent.mkdir(parents=True, exist_ok=True)

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from lab import Lab
 from lab.image import DOCKER_SUITE
-from lab.layout import USER
 from pgha.settings.load import load
 from tests.integration.cli.manual import missing_lines, tutorial_steps
 from tests.integration.cli.operator_shell import run_in_shell
@@ -30,11 +29,8 @@ psql() {{
 
 
 def ssh_config(lab: Lab) -> str:
-    hosts = "".join(f"Host {each.host}\n  HostName {each.address}\n" for each in lab.status())
-    return (
-        f"{hosts}Host *\n  User {USER}\n  IdentityFile {lab.files.key}\n  IdentitiesOnly yes\n"
-        f"  UserKnownHostsFile {lab.files.known_hosts}\n  BatchMode yes\n"
-    )
+    """Return the reader's SSH configuration, as the lab's guide has them write it."""
+    return f'Include "{lab.files.ssh_config}"\nBatchMode yes\n'
 
 
 def run_as_reader(

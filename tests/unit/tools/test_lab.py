@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 import pytest
+from paramiko import SSHConfig
 
 from lab import engine, faults, files, packet_delay
 from lab.archive import ArchiveFile, pack
@@ -108,6 +109,14 @@ def test_lab_docker_machine_config_has_the_hosts_address_user_and_key() -> None:
     text = files.machine_config(LAYOUT, place)
     stored = parse_machine(text, LAYOUT.files.config("node-1"))
     assert stored == MachineConfig("172.30.4.12", 22, "ops", LAYOUT.files.key)
+
+
+def test_the_labs_ssh_configuration_applies_only_to_its_hosts() -> None:
+    config = SSHConfig.from_text(files.ssh_config(LAYOUT))
+    found = config.lookup("node-1")
+    assert (found["hostname"], found["user"]) == ("172.30.4.12", "ops")
+    assert found["identityfile"] == [str(LAYOUT.files.key)]
+    assert config.lookup("db1") == {"hostname": "db1"}
 
 
 def test_known_hosts_has_each_hosts_key_without_its_comment() -> None:
