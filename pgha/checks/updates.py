@@ -14,11 +14,12 @@ from pgha.commands.base import Command
 from pgha.limits import MIRROR_S
 from pgha.messages.advice import Remedy, inv
 from pgha.messages.problem import Problem
+from pgha.protocol.report import Report
 from pgha.protocol.versions import Program
 from pgha.provision.templating import read_template
 from pgha.settings.variables import Settings
 from pgha.status.advisories import REVIEWED, describe_vulnerable, unfixed
-from pgha.status.updates import UPDATE_REMEDY
+from pgha.status.updates import UPDATE_REMEDY, exposed_programs
 
 # Always report updates of these packages: Debian ships some of their security fixes only in point
 # releases, and neither PGDG nor the backports have a security suite.
@@ -48,6 +49,20 @@ def missing_fix_note(programs: Sequence[Program], settings: Settings) -> str:
     """Return the warning about vulnerable programs for which the mirror has no update."""
     remedy = missing_fix_remedy(programs, settings)
     return f"{NO_FIX} {describe_vulnerable(programs)} To get the fix, {remedy}."
+
+
+def missing_fix_notes(reports: Sequence[Report], settings: Settings) -> tuple[str, ...]:
+    """Return a note about the vulnerabilities that the nodes have even with the newest packages.
+
+    `build` has warned about a program that the cluster does not use, too, so that is explained.
+    """
+    every = dict.fromkeys(each for report in reports for each in report.programs or ())
+    exposed = [*dict.fromkeys(p for r in reports for p in exposed_programs(r, r.programs or ()))]
+    if describe_vulnerable(exposed):
+        return (missing_fix_note(exposed, settings),)
+    if found := describe_vulnerable(each for each in every if each.name == "pgvector"):
+        return (f"{NO_FIX} {found} It matters only once a database has pgvector.",)
+    return ()
 
 
 def pending_updates(output: str) -> dict[str, tuple[str, str]]:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from pgha.checks.updates import missing_fix_notes
 from pgha.protocol.contents import Findings
 from pgha.protocol.report import PoolerProgram
 from pgha.protocol.versions import parse_programs
@@ -14,7 +15,7 @@ from pgha.status.updates import (
     running_programs,
     vulnerability_problems,
 )
-from tests.unit.builders import cluster, primary, standby, witness
+from tests.unit.builders import cluster, primary, provision, standby, two_and_a_witness, witness
 
 HEALTHY = cluster(primary("node-0"), standby("node-1"), witness("node-2"))
 FIXES = ("CVE-2026-145683",)
@@ -78,3 +79,17 @@ def test_pgvector_counts_only_if_a_database_has_it_or_an_owner_may_create_it():
 
 def test_the_nodes_own_pgbouncer_does_not_count_because_only_poolers_run_one():
     assert not vulnerable("PgBouncer 1.24.1-1")
+
+
+def notes_of_update(text, **fields):
+    report = cluster_with_report(programs=parse_programs(text), **fields).node("node-1").report
+    return missing_fix_notes([report], provision(two_and_a_witness()).settings)
+
+
+def test_update_names_a_missing_fix_of_pgvector_and_says_whether_it_matters():
+    (unused,) = notes_of_update("pgvector 0.8.0-1")
+    assert unused.endswith("It matters only once a database has pgvector.")
+    (used,) = notes_of_update("pgvector 0.8.0-1", trusted_extensions=("vector",))
+    assert "pgvector 0.8.0-1" in used
+    assert "To get the fix" in used
+    assert not notes_of_update("pgvector 0.9.0-1")

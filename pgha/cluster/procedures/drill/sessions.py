@@ -29,7 +29,7 @@ from pgha.programs.sending import program
 from pgha.protocol import paths
 from pgha.protocol.topology import Node
 from pgha.provision.local_proxy import GATEWAY, PROXY
-from pgha.waiting import run_all_or_raise
+from pgha.waiting import run_all_or_raise, waiting_for
 
 
 def read_sessions(
@@ -50,7 +50,8 @@ def read_sessions(
         return Listing(time.monotonic(), found["sessions"]), found["hops"]
 
     jobs = {node.name: partial(read, node) for node in access.topology.nodes}
-    nodes = run_all_or_raise(jobs, timeout_s=limit_s)
+    with waiting_for("the nodes to list their clients' sessions"):
+        nodes = run_all_or_raise(jobs, timeout_s=limit_s)
     listings = {name: listing for name, (listing, _) in nodes.items()}
     if all(row["role"] == DATABASE for each in listings.values() for row in each.rows):
         return Sample(begun + watch_s, ())

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from pgha.checks.updates import (
     failure_reason,
-    missing_fix_note,
+    missing_fix_notes,
     pending_updates,
     update_check_command,
 )
@@ -28,11 +28,10 @@ from pgha.operations.execute import execute
 from pgha.operations.update import plan as planning
 from pgha.operations.update.result import PackageChange
 from pgha.provision.collations import require_same_collations
-from pgha.status.advisories import describe_vulnerable
 from pgha.status.backups import REHEARSE
 from pgha.status.state import NodeState
-from pgha.status.updates import image_age_problems, packages_dates, running_programs
-from pgha.waiting import wait_until
+from pgha.status.updates import image_age_problems, packages_dates
+from pgha.waiting import wait_until, waiting_for
 
 
 class NotTheImage(Failed):
@@ -68,7 +67,8 @@ def find_pending(run: UpdateRun, primary: NodeState) -> Pending | None:
     if not settings.update_check:
         return Pending((), is_stale or not is_built, is_built, is_old)
     command = update_check_command(named.id if named else primary.image_id)
-    answer = host.run(command, timeout_s=MIRROR_S + DOCKER_S, check=False)
+    with waiting_for("the package mirror to list the image's updates"):
+        answer = host.run(command, timeout_s=MIRROR_S + DOCKER_S, check=False)
     if answer.status and not is_built:
         raise Failed(
             f"Could not check for updates on {primary.host}: {failure_reason(answer.status)}.",
@@ -82,9 +82,8 @@ def find_pending(run: UpdateRun, primary: NodeState) -> Pending | None:
 
 def missing_fixes(run: UpdateRun) -> tuple[str, ...]:
     """Return a note if the nodes have a known vulnerability even with the newest packages."""
-    found = running_programs(run.access.whole(patient=True)).values()
-    programs = [*dict.fromkeys(each for listed in found for each in listed)]
-    return (missing_fix_note(programs, run.context.settings),) * bool(describe_vulnerable(programs))
+    reports = [node.report for node in run.access.whole(patient=True).answering if node.report]
+    return missing_fix_notes(reports, run.context.settings)
 
 
 def build(run: UpdateRun, pending: Pending) -> None:

@@ -21,7 +21,7 @@ from pgha.operations.plan import Plan
 from pgha.operations.update import hosts as planning
 from pgha.programs.sending import program
 from pgha.status.drains import has_stale_reboot_entry
-from pgha.waiting import run_all_or_raise
+from pgha.waiting import run_all_or_raise, waiting_for
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,8 @@ def find_work(run: UpdateRun) -> HostsWork:
             name: partial(_read, run, name, reboot.require_root(access, name), download=True)
             for name in boots
         }
-        found = run_all_or_raise(jobs, timeout_s=MIRROR_S + DOCKER_S)
+        with waiting_for("the hosts to list their updates"):
+            found = run_all_or_raise(jobs, timeout_s=MIRROR_S + DOCKER_S)
         found = {name: found[name] for name in planning.due_nodes(found)}
         boots = {name: boots[name] for name in found}
         if boots and not run.record.phase:
