@@ -1894,8 +1894,8 @@ class Cluster:
             not delivered, and the next call sets new ones.
 
         Raises Usage for an invalid name or conflicting options. Raises Refused without a primary,
-        or if a named role is missing or cannot log in. Raises Locked if another command is changing
-        the cluster, and Failed if a step fails.
+        if a named role is missing or cannot log in, or if `write` lacks a URL that is kept. Raises
+        Locked if another command is changing the cluster, and Failed if a step fails.
         """
         from pgha.cluster.procedures.access.dsn import UrlOptions
         from pgha.cluster.procedures.databases.rotate import UrlRequest, start

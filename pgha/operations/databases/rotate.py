@@ -125,6 +125,20 @@ def needs_password(logins: Logins, clients: Clients, *, renew: bool, force: bool
     return renew or (logins.phase is Phase.UNSHOWN and not using)
 
 
+def file_lacks_new_url(logins: Logins, file: str) -> Refused:
+    """Return the error for a dotenv file that cannot get a URL which was issued earlier."""
+    error = Refused(
+        f"{logins.name} already has a new URL, whose password pgha cannot write to {file} now.",
+        details=(
+            f"Put the user name {logins.new} and that password into the file's URL, or add "
+            "--new-password to replace them.",
+        ),
+        unchanged=True,
+    )
+    error.again = ("--new-password",)
+    return error
+
+
 def start(issues: Sequence[Issue], kept: Sequence[Logins], psql: Psql, state: ClusterState) -> Plan:
     """Plan new passwords. When the plan ends, they work at every address.
 

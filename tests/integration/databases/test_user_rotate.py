@@ -160,8 +160,9 @@ def test_both_urls_are_the_same_role_at_every_address(site):
     assert site.rotate("shop", "--dry-run")["steps"]
     assert site.value("SELECT count(*) FROM pg_roles") == before
 
-    url = site.rotate("shop")["urls"]["shop"]
-    site.logins.append(new := login_in(url))
+    rotated = site.rotate("shop")
+    assert "replace only its user name and password" in rotated["hints"][-1]
+    site.logins.append(new := login_in(url := rotated["urls"]["shop"]))
     assert (new[0], urlsplit(url).path) == (SECOND, "/shop")
     site.assert_is_shop(new, site.logins[0])
     for reset in ("DISCARD ALL", "RESET ROLE", "RESET ALL"):
@@ -184,6 +185,15 @@ def test_repeating_the_first_step_keeps_the_url_and_other_commands_know_it(site)
     assert f"//{SECOND}:PASSWORD@" in inv("db.create", "shop").stderr
     assert "second login" in inv("user.delete", SECOND, check=3).stderr
     assert site.role_logins()["shop"].is_under_way
+
+
+def test_a_file_that_cannot_get_the_url_that_was_issued_is_refused(site, tmp_path):
+    file = tmp_path / ".env"
+    for (user, password), status in zip(site.logins, (3, 0), strict=True):
+        file.write_text(text := f"DATABASE_URL=postgresql://{user}:{password}@db/shop\n")
+        said = site.cluster.inv("user.rotate", "shop", "--write", str(file), check=status).stderr
+        assert (f"--write {file}" in said, file.read_text()) == (bool(status), text)
+        assert "--new-password" in said
 
 
 def test_ownership_and_privileges_are_the_roles_also_after_a_dump_and_load(site):

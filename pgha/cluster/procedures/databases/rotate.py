@@ -42,6 +42,11 @@ from pgha.settings.dsn_notes import missing_host_warnings
 from pgha.settings.placing import write_public_file
 from pgha.status.state import ClusterState
 
+_KEEP_OPTIONS = (
+    "If an application's URL has another format or further options, such as sslmode=verify-full, "
+    "keep them: replace only its user name and password."
+)
+
 
 @dataclass(frozen=True)
 class RotatedUsers:
@@ -129,13 +134,16 @@ def start(
         due = [
             e for e in roles if plans.needs_password(e, clients, renew=new_password, force=force)
         ]
+        kept = [each for each in roles if each not in due]
+        if (file := request.file) and kept and not database_in(file.url(), (kept[0].new,)):
+            raise plans.file_lacks_new_url(kept[0], str(file.path))
         issues = [_random_issue(plans.next_logins(each)) for each in due]
         _require_current_rules(
             context, state, [e.logins.name for e in issues if e.logins.to_second]
         )
         strings = _build_strings(context, catalog, issues, request, dry_run=dry_run)
-        decided.append(_Start(psql, issues, [e for e in roles if e not in due], strings))
-        planned = plans.start(issues, decided[-1].kept, psql, state)
+        decided.append(_Start(psql, issues, kept, strings))
+        planned = plans.start(issues, kept, psql, state)
         return replace(planned, notes=(*skipped, *planned.notes))
 
     with context.changing.locked_for_all("user.rotate", dry_run=dry_run):
@@ -306,6 +314,7 @@ def _deliver(
         urls[KEY] = Secret(texts["uri" if form in URL_OF else form])
         snippet = {logins.name: Secret(texts[form])} if form in URL_OF else {}
         hints = (*result.hints, *missing_host_warnings(strings.door, form), *strings.notes(form))
+        hints += (_KEEP_OPTIONS,) * (request.form is None and file is None)
         result = replace(
             result, snippets={**result.snippets, **snippet}, hints=tuple(dict.fromkeys(hints))
         )

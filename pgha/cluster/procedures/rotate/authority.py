@@ -63,7 +63,10 @@ def _begin(run: LongRun, source: Source, now: keys.Nodes, *, dry_run: bool) -> R
         file = display_path(save_ca_certificate(source, change.both))
     if not under_way:
         run.log("Added the root of a new CA")
-    message = f"{file} has the old root and the new one. The nodes still use the old CA."
+    message = (
+        f"{file} has the old root and the new one, but its copies do not, such as those in Compose "
+        "files. The nodes still use the old CA."
+    )
     item = Problem(remaining.CHECK, None, message, remaining.finish_ca(file), subject="ca.key")
     return Rotation(run.outcome(plan), remaining=(item,))
 
