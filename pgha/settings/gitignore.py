@@ -17,6 +17,8 @@ GITIGNORE = """\
 # An application's DATABASE_URL, and the keys of TLS_FILES.
 .env
 *.key
+# The scripts of undo contain your data.
+undo-*.sql
 __pycache__/
 """
 

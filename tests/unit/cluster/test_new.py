@@ -117,6 +117,11 @@ def test_a_setting_is_no_longer_suggested_once_it_has_any_value():
     assert missing_lines(RECOMMENDED) == ()
 
 
+def test_the_scripts_that_undo_writes_are_ignored():
+    assert ignores(GITIGNORE, "undo-4711.sql")
+    assert not ignores(GITIGNORE, "env/prod.checks.sql")
+
+
 def test_existing_gitignore_and_tasks_py_are_kept_and_get_advice(tmp_path):
     (tmp_path / ".gitignore").write_text(".env\n")
     (tmp_path / "tasks.py").write_text("mine = 1\n")
