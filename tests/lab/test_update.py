@@ -115,7 +115,9 @@ def test_the_hosts_are_updated_in_turn_and_only_one_that_asks_is_rebooted(shop, 
                 "update", "--hosts", "--yes", at="pgha-host_upgrade", by=signal.SIGKILL
             )
             assert "inv update --hosts" in shop.inv("status", check=None).stdout
-            assert sorted(update(shop, "--hosts", "--yes", "--json").json["hosts"]) == [*NODES]
+            result = update(shop, "--hosts", "--yes", "--json").json
+        assert sorted(result["hosts"]) == [*NODES]
+        assert f"Updated hosts: {', '.join(result['hosts'])}." in result["notes"]
         assert booted == ["node-2"]
         assert not shop.client.lost(writer.written)
         shop.wait_for_verdict("healthy")

@@ -17,7 +17,7 @@ from pgha.operations.plan import Plan, Run, Step, stages, unchecked_step
 from pgha.provision.container import CLUSTER_LABEL
 from pgha.status.state import ClusterState
 
-_MOST_CONTAINERS = 20
+_MOST_CONTAINERS = _MOST_PACKAGES = 20
 
 
 def due_nodes(found: Mapping[str, HostUpdates]) -> list[str]:
@@ -76,7 +76,8 @@ def plan_hosts(
 def _describe(name: str, found: HostUpdates) -> str:
     if count := len(found.packages):
         docker = ", including Docker" * found.includes_docker
-        return f"{name} gets {count} package{'s' * (count > 1)}{docker}."
+        packages = format_list(found.packages, _MOST_PACKAGES)
+        return f"{name} gets {count} package{'s' * (count > 1)}{docker}: {packages}."
     return f"{name} needs a reboot." if found.reboot else f"{name} is not finished."
 
 

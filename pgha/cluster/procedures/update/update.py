@@ -132,6 +132,8 @@ def _result(run: UpdateRun, plan: Plan, image: ImageUpdate, hosts: tuple[str, ..
         notes += (f"Not judged: {name}: {why}." for name, why in event.not_judged.items())
     if event and event.check_ignored_gap:
         notes.append("The check kept passing while writes were stopped, so it tests no writes.")
+    if updated := tuple(run.access.topology.node(name).host for name in hosts):
+        notes.append(f"Updated hosts: {', '.join(updated)}.")
     notes += (*run.notes, *candidate.missing_fixes(run))
     if changes is not None:
         notes.append(Remedy("The way back: ", inv("update", back=True)))
@@ -140,5 +142,5 @@ def _result(run: UpdateRun, plan: Plan, image: ImageUpdate, hosts: tuple[str, ..
         changes or (),
         event.gap_s if event else None,
         event.clients_not_seen if event else (),
-        tuple(run.access.topology.node(name).host for name in hosts),
+        updated,
     )
