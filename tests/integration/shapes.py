@@ -108,20 +108,32 @@ class _Copied:
         cluster.client = Client(cluster.change(), cluster.client.name)
         networks = docker("network", "ls", "--format", "{{.Name}}").split()
         if {f"{cluster.name}-backend", f"{cluster.name}-frontend"} <= set(networks):
-            with ThreadPoolExecutor() as pool:
-                list(pool.map(self._start_node, topology(cluster.settings).nodes))
+            self._start_nodes()
         else:
             cluster.inv("start")
         cluster.client.start()
         cluster.wait_for_verdict("healthy")
         return cluster
 
-    def _start_node(self, node: Node) -> None:
-        """Run only the Docker commands of `start`, whose checks would double the time."""
+    def _start_nodes(self) -> None:
+        """Run only the Docker commands of `start`, whose checks would double the time.
+
+        The primary starts first. If it were a few seconds late, the others would elect a new one.
+        """
         settings = self.cluster.settings
         provision = Provision(settings, topology(settings), IMAGE)
-        for command in provision.container(node):
-            docker(*command.words[1:])
-        docker("start", node.container)
-        if node.pooler:
-            docker(*docker_commands.run_service(provision.pooler(node)).words[1:])
+        nodes, primary = provision.topology.nodes, provision.topology.data_nodes[0]
+
+        def create(node: Node) -> None:
+            for command in provision.container(node):
+                docker(*command.words[1:])
+
+        def start(node: Node) -> None:
+            docker("start", node.container)
+            if node.pooler:
+                docker(*docker_commands.run_service(provision.pooler(node)).words[1:])
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(create, nodes))
+            docker("start", primary.container)
+            list(pool.map(start, nodes))
