@@ -92,8 +92,8 @@ CASES = (
     Case("restore --to latest --in-place --yes", ("backup",)),
 )
 COMMANDS = {case.command.split()[0]: case for case in CASES}
-# These commands have their own tests, below and in tests/lab/test_power.py.
-TESTED_SEPARATELY = {"init", "apply", "passwords", "upgrade"}
+# These have their own tests: below, in test_power_upkeep.py and in tests/lab/test_power.py.
+TESTED_SEPARATELY = {"init", "apply", "passwords", "upgrade", "rotate", "user.rotate", "update"}
 TESTED_SEPARATELY |= {"move.start", "move.finish", "move.cancel"}
 TESTED_SEPARATELY |= {"setup", "build", "units", "grow", "replace", "destroy"}
 # These commands write only on the operator's machine, or change a host's disk only through `start`.
@@ -203,6 +203,7 @@ def shows(cluster, command, text):
     return text in cluster.inv(command, check=None).stdout
 
 
+@first_line
 def test_every_command_that_changes_a_cluster_has_a_power_cut_test():
     bodies = {name: namespace[name].body for name in namespace.task_names}
     changing = {n for n, body in bodies.items() if "dry_run" in inspect.signature(body).parameters}

@@ -34,8 +34,8 @@ _DOCTOR = (
     "i/backup/test_erased_bucket.py"
 )
 _DRILL = "i/failover/test_drill*.py lab/test_drill.py"
-_UPDATE = "i/images/test_*update*.py lab/test_update.py"
-_ROTATE = "i/security/test_rotate*.py lab/test_rotate.py"
+_UPDATE = "i/images/test_*update*.py lab/test_update.py chaos/test_power_upkeep.py"
+_ROTATE = "i/security/test_rotate*.py lab/test_rotate.py chaos/test_power_upkeep.py"
 _SWARM = "lab/test_init.py lab/test_neighbours.py lab/test_rented.py"
 _MANUAL = "i/cli/test_documents.py i/cli/test_examples.py i/cli/test_runbooks.py"
 

@@ -1,0 +1,93 @@
+"""Tests power cuts of all nodes during and after `rotate`, `user.rotate` and `update`."""
+
+from urllib.parse import urlsplit
+
+import pytest
+
+from pgha.images.inputs import image_name
+from tests.chaos.power import PoweredCluster
+from tests.client.engine import docker
+from tests.integration.image import IMAGE, PREFIX
+from tests.integration.images import candidates
+from tests.integration.security.leaked_secrets import reload_env_file
+
+
+@pytest.fixture(scope="module")
+def powered(tmp_path_factory):
+    image = {"DOCKER_HUB_IMAGE_NAME": f"{PREFIX}-upkeep"}
+    made = PoweredCluster("upkeep", tmp_path_factory.mktemp("upkeep"), **image)
+    docker("tag", IMAGE, image_name(made.settings))
+    try:
+        made.inv("init")
+        made.client.start()
+        made.client.psql("CREATE TABLE kept AS SELECT generate_series(1, 1000)")
+        yield made
+    finally:
+        made.tear_down()
+        docker("image", "rm", "--no-prune", image_name(made.settings), check=False)
+
+
+def cut_during(cluster, words, at):
+    """Cut the power when the command prints `at`; the cluster must then recover by itself."""
+    cluster.cut_power_during(words, 0.0, at=at)
+    cluster.wait_for_verdict("healthy")
+
+
+def cut_after(cluster, *words):
+    """Cut the power when the command has ended, and return the command's JSON."""
+    result = cluster.inv(*words, "--yes", "--json").json
+    cluster.cut_power()
+    cluster.wait_for_verdict("healthy")
+    return result
+
+
+def problem_codes(cluster):
+    return {each["code"] for each in cluster.status()["problems"]}
+
+
+def test_an_applications_password_is_rotated(powered):
+    def login(url):
+        return {"user": urlsplit(url).username, "password": urlsplit(url).password}
+
+    old = login(powered.inv("db.create", "shop", "--json").json["url"])
+    new = login(cut_after(powered, "user.rotate", "shop")["urls"]["shop"])
+    for each in (old, new):
+        assert powered.client.psql("SELECT current_user", **each) == "shop"
+    cut_during(powered, ("user.rotate", "shop", "--finish"), "door_user_drop")
+    cut_after(powered, "user.rotate", "shop", "--finish")
+    assert powered.client.psql("SELECT current_user", **new) == "shop"
+    with pytest.raises(AssertionError, match="authentication"):
+        powered.client.psql("SELECT 1", **old)
+
+
+def test_the_clusters_own_secrets_are_rotated(powered):
+    old = powered.settings.postgres_password.reveal()
+    for at in ("HUP sshd", "write_lines", "role="):
+        cut_during(powered, ("rotate", "--yes"), at)
+        assert "rotation-unfinished" in problem_codes(powered)
+    cut_after(powered, "rotate")
+    reload_env_file(powered)
+    assert "rotation-unfinished" not in problem_codes(powered)
+    assert powered.client.psql("SELECT count(*) FROM kept") == "1000"
+    with pytest.raises(AssertionError, match="authentication"):
+        powered.client.psql("SELECT 1", password=old)
+
+
+def test_the_certificate_authority_is_rotated(powered):
+    cut_after(powered, "rotate", "--ca")
+    assert "ca-changing" in problem_codes(powered)
+    cut_during(powered, ("rotate", "--ca", "--finish", "--yes"), "try_roots")
+    cut_after(powered, "rotate", "--ca", "--finish")
+    assert "ca-changing" not in problem_codes(powered)
+    assert powered.client.psql("SELECT count(*) FROM kept") == "1000"
+
+
+def test_an_update_is_finished(powered):
+    new = candidates.offer(docker, image_name(powered.settings), candidates.SOUND)
+    update = ("update", "--for", "1s")
+    cut_during(powered, (*update, "--yes"), "pgha-node promote")
+    assert "update-unfinished" in problem_codes(powered)
+    cut_after(powered, *update)
+    assert set(candidates.running_images(powered).values()) == {new}
+    assert "update-unfinished" not in problem_codes(powered)
+    assert powered.client.psql("SELECT count(*) FROM kept") == "1000"
