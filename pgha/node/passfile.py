@@ -1,4 +1,4 @@
-"""Reads the replication password from the passfile (PostgreSQL 17, "The Password File")."""
+"""Reads passwords from passfiles (PostgreSQL 17, "The Password File")."""
 
 from __future__ import annotations
 
@@ -14,3 +14,9 @@ def password_of(user: str) -> str:
         if len(fields) > 4 and fields[3] == user:
             return fields[4]
     return ""
+
+
+def last_password(text: str) -> str:
+    """Return the last field of a one-line passfile, also of pcppass, which has one field fewer."""
+    fields = re.findall(r"(?:\\.|[^:\\\n])+", text)
+    return re.sub(r"\\(.)", r"\1", fields[-1]) if fields else ""

@@ -1,5 +1,6 @@
 """Tests power cuts of all nodes during and after `rotate`, `user.rotate` and `update`."""
 
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -58,6 +59,16 @@ def test_an_applications_password_is_rotated(powered):
     assert powered.client.psql("SELECT current_user", **new) == "shop"
     with pytest.raises(AssertionError, match="authentication"):
         powered.client.psql("SELECT 1", **old)
+
+
+def test_pgpool_starts_after_a_cut_between_the_two_files_of_its_pcp_password(powered):
+    files = [Path(node.volumes.etc_pgpool, "pcp.conf") for node in powered.topology.nodes]
+    right = files[0].read_text()
+    with powered.without_power():
+        for file in files:
+            file.write_text(f"postgres:{'0' * 32}\n")
+    powered.wait_for_verdict("healthy")
+    assert {file.read_text() for file in files} == {right}
 
 
 def test_the_clusters_own_secrets_are_rotated(powered):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +15,7 @@ from typing import Any
 from pgha.node.backup import repository, selected, store, survey
 from pgha.node.backup.store import Store
 from pgha.node.errors import Failed, Refused
+from pgha.node.passfile import last_password
 from pgha.node.pgpool import passwords
 from pgha.node.postgres.disk import data
 from pgha.node.state import Node
@@ -82,8 +82,8 @@ def secret_values(node: Node) -> Iterator[tuple[str, str]]:
     """Yield the names and values of the secret variables that this node's files contain."""
     with contextlib.suppress(Failed):  # The caller names the secrets that are missing.
         yield "POSTGRES_PASSWORD", passwords.decrypted_password(node.postgres_user)
-    yield "REPLICATION_PASSWORD", _password_in(paths.PGPASS)
-    yield "PCP_PASSWORD", _password_in(_PGPOOL / "pcppass")
+    yield "REPLICATION_PASSWORD", last_password(_text(paths.PGPASS))
+    yield "PCP_PASSWORD", last_password(_text(_PGPOOL / "pcppass"))
     yield "NOTIFY_URL", read_monitoring().notify_urls
     yield "HEARTBEAT_URL", read_monitoring().heartbeat_url
     for number, prefix in zip(node.repositories, ("BACKUP", "BACKUP_2"), strict=False):
@@ -91,9 +91,3 @@ def secret_values(node: Node) -> Iterator[tuple[str, str]]:
             option, _, value = line.removeprefix("repo1-").partition("=")
             if option in _REPOSITORY_SECRETS:
                 yield f"{prefix}_{_REPOSITORY_SECRETS[option]}", value
-
-
-def _password_in(file: Path) -> str:
-    """Return the last field of a one-line file in the format of .pgpass."""
-    fields = re.findall(r"(?:\\.|[^:\\\n])+", _text(file))
-    return re.sub(r"\\(.)", r"\1", fields[-1]) if fields else ""

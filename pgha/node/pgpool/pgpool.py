@@ -19,11 +19,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pgha.commands import pgpool as commands
-from pgha.commands.base import Command
+from pgha.commands.base import Command, Secret
 from pgha.commands.pgpool import Backend
 from pgha.node import process, state
 from pgha.node.errors import Failed, Refused
-from pgha.node.passfile import password_of
+from pgha.node.passfile import last_password, password_of
 from pgha.node.pgpool import key_change, passwords, suspension
 from pgha.node.pgpool import process as pgpool_process
 from pgha.protocol.report import Assignment, Door, Role
@@ -218,6 +218,19 @@ def _correct_replication_password() -> None:
         passwords.correct(user, password)
 
 
+def _correct_pcp_conf() -> None:
+    """Make pcp.conf accept the password in pcppass.
+
+    A change of PCP_PASSWORD writes one file after the other, and may be interrupted in between.
+    """
+    user, file = _pcp_user(), Path(commands.PCP_FILE)
+    with contextlib.suppress(OSError):  # The next pcp command then fails, and is reported.
+        password = last_password(Path(commands.PCPPASS_FILE).read_text())
+        right = commands.pcp_conf(user, Secret(password)).reveal()
+        if password and not (text := file.read_text()).startswith(right):
+            state.write_durably(file, (right + text.partition("\n")[2]).encode(), suffix=".right")
+
+
 # --- Starting ------------------------------------------------------------------------------------
 
 
@@ -245,6 +258,7 @@ def _is_free(port: int) -> bool:
 def _restart(primary: int, count: int, hooks: AgentHooks) -> tuple[Backend, ...]:
     stop()
     key_change.finish()
+    _correct_pcp_conf()
     # Pgpool-II reads this file at startup, and looks for the primary only among nodes marked up.
     state.write_atomically(_STATUS, commands.status_file(primary, count).encode())
     return _wait_until_responsive(_spawn(hooks))
