@@ -37,7 +37,9 @@ def sample(containers):
     wakeups, cpu_s, last_pids = {}, {}, 0
     for name in containers:
         pids = docker("top", name, "-o", "pid").split()[1:]
-        inside = ("nsenter", "-t", pids[0], "-p", "sh", "-c", "echo $$")
+        # After PIDs have wrapped around, the lowest may belong to a process that is about to exit.
+        main = docker("inspect", "--format={{.State.Pid}}", name).strip()
+        inside = ("nsenter", "-t", main, "-p", "sh", "-c", "echo $$")
         last_pids += int(subprocess.run(inside, capture_output=True, check=True).stdout)
         for pid in pids:
             with contextlib.suppress(OSError):  # It has exited, and its parent has its CPU time.
