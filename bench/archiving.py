@@ -27,6 +27,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from pgha.node.postgres.disk.archiver import SEGMENT_BYTES, Archiver
+from tests import system_calls
 
 TEMPLATE = "templates/postgresql.conf.j2"
 RELEASED = "721147317fbf"
@@ -75,6 +76,7 @@ def slow_sync_environment(place: Path, sync_s: float) -> dict[str, str]:
 
 def copy_ahead(place: Path, sync_s: float) -> None:
     """Run the process that copies WAL segments ahead on a primary, with a slowed fsync."""
+    system_calls.add_missing()
     durably = os.fsync
 
     def slowly(fd: Any) -> None:
@@ -103,7 +105,10 @@ def measure_rate(place: Path, variant: str, template: str, segments: int, sync_s
     """Run the benchmark once and return the archiving rate in MB/s."""
     create_data_directory(place, segments)
     environment = slow_sync_environment(place, sync_s)
-    beside = multiprocessing.Process(target=copy_ahead, args=(place, sync_s), daemon=True)
+    # A fork server would add its start to the time that is measured.
+    beside = multiprocessing.get_context("fork").Process(
+        target=copy_ahead, args=(place, sync_s), daemon=True
+    )
     began = time.monotonic()
     if variant == "after":
         beside.start()

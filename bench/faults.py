@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from rich.console import Console
 from rich.table import Table
@@ -94,10 +93,8 @@ HOST_FAULTS: Mapping[str, Callable[[LabChaosCluster, Roles], AbstractContextMana
     "the witness's host dies": lambda c, r: host_faults.kill(c.lab, r.witness),
 }
 
-C = TypeVar("C", bound=ChaosCluster)
 
-
-def measure(
+def measure[C: ChaosCluster](
     cluster: C, fault: Callable[[C, Roles], AbstractContextManager[object]], *, absent: bool
 ) -> Run:
     """Inject one fault under a writing client, and return the result.
@@ -157,7 +154,7 @@ def temporary_cluster(name: str, place: Path, **settings: str) -> Iterator[Chaos
         cluster.tear_down()
 
 
-def _measure_all(
+def _measure_all[C: ChaosCluster](
     cluster: C,
     chosen: Mapping[str, Callable[[C, Roles], AbstractContextManager[object]]],
     options: argparse.Namespace,

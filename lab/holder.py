@@ -10,6 +10,7 @@ kernel then still responds, with the delay.
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import select
@@ -27,6 +28,7 @@ _BIND, _NO_CONTENT, _WHOLE = 1, 1, 4
 _VERDICT, _ACCEPT = 2, 1
 # Options that Python's socket module does not define: socket(7), netlink(7).
 _ANY_BUFFER, _NETLINK, _NO_ENOBUFS = 33, 270, 5
+_SYS_PIDFD_OPEN = 434
 # The queue's limits: more than arrives in a second. Any excess is dropped, as on a saturated link.
 _PACKETS, _BYTES = 100_000, 64 * 1024**2
 
@@ -35,7 +37,7 @@ def delay_packets(first_process: int, round_trip_ms: int) -> None:
     """Delay each queued packet by half the round trip, until the host's first process exits."""
     # Otherwise, on a busy machine, packets would also wait for this process to be scheduled.
     os.nice(-20)
-    end = os.pidfd_open(first_process)
+    end = _pidfd_open(first_process)
     queue = _open_queue(round_trip_ms)
     held: deque[tuple[float, int]] = deque()
     while True:
@@ -52,6 +54,14 @@ def delay_packets(first_process: int, round_trip_ms: int) -> None:
         if due is not None:
             verdict = struct.pack("!II", _ACCEPT, due)
             queue.send(_message(_DECIDE_UP_TO, round_trip_ms, (_VERDICT, verdict)))
+
+
+def _pidfd_open(pid: int) -> int:
+    """Call pidfd_open(2), which `os` lacks in portable builds of Python, such as conda's."""
+    handle: int = ctypes.CDLL(None, use_errno=True).syscall(_SYS_PIDFD_OPEN, pid, 0)
+    if handle < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return handle
 
 
 def _open_queue(number: int) -> socket.socket:

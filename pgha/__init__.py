@@ -11,6 +11,14 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+# pip checks this too, but not when `git pull` updates a checkout that it installed earlier.
+if sys.version_info < (3, 15):
+    raise SystemExit(
+        f"pgha needs Python 3.15 or later, but {sys.executable} is {sys.version.split()[0]}.\n"
+        "Install it again, in its checkout: "
+        "python3.15 -m venv --clear .venv && .venv/bin/pip install -e ."
+    )
+
 from pgha import excepthook, released
 
 __version__ = "0.7.0"

@@ -7,15 +7,10 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from typing import TypeVar
 
 from pgha.messages.errors import Failed, PghaError, TimedOut, Unreachable
 from pgha.time_scale import scaled
 
-T = TypeVar("T")
-
-
-K = TypeVar("K")
 # How long cancelled jobs get to clean up on remote machines.
 _STOP_S = scaled(4.0)
 
@@ -137,7 +132,7 @@ def longest_wait() -> str:
     return next(iter(_current_waits.copy().values()), "")
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T], *, timeout_s: float, what: str, pause_s: float = 0.1
 ) -> T:
     """Poll `condition` until it returns a truthy value, and return that value.
@@ -166,7 +161,7 @@ def wait_until(
         time.sleep(min(pause_s, deadline.left_s))
 
 
-def at_once(
+def at_once[K, T](
     jobs: Mapping[K, Callable[[], T]], *, timeout_s: float, stop: Callable[[], None] | None = None
 ) -> dict[K, T | PghaError]:
     """Run each job in its own thread; return each one's result, or the PghaError that it raised.
@@ -217,7 +212,7 @@ def at_once(
     return {key: answers[key] if key in answers else unreachable(key) for key in jobs}
 
 
-def run_all_or_raise(jobs: Mapping[K, Callable[[], T]], *, timeout_s: float) -> dict[K, T]:
+def run_all_or_raise[K, T](jobs: Mapping[K, Callable[[], T]], *, timeout_s: float) -> dict[K, T]:
     """Run jobs in parallel, and return their results.
 
     Raises the first error, in job order.
@@ -230,7 +225,9 @@ def run_all_or_raise(jobs: Mapping[K, Callable[[], T]], *, timeout_s: float) -> 
     return results
 
 
-def _wait_for_jobs(finished: queue.SimpleQueue[tuple[K, T | BaseException]], running: int) -> None:
+def _wait_for_jobs[K, T](
+    finished: queue.SimpleQueue[tuple[K, T | BaseException]], running: int
+) -> None:
     """Wait up to _STOP_S for `running` jobs to finish."""
     deadline = Deadline(_STOP_S)
     with contextlib.suppress(queue.Empty):

@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
-from typing import TypeVar
 
 import pytest
 
 SOAK = bool(os.environ.get("PGHA_NIGHTLY"))
 ALL = SOAK or bool(os.environ.get("PGHA_TEST_ALL"))
-T = TypeVar("T")
 
 # Marks a test on real containers that gates every change.
 # Unmarked tests run with `--all`, with `-k`, or if their file is named.
@@ -25,26 +23,26 @@ soak = pytest.mark.soak
 local_mode = pytest.mark.local_mode
 
 
-def extent(first: T, everything: T, soaked: T) -> T:
+def extent[T](first: T, everything: T, soaked: T) -> T:
     """Return the value for the current tier: the first tier, `--all`, or `--soak`."""
     return soaked if SOAK else everything if ALL else first
 
 
-def everything(*values: T) -> list[T]:
+def everything[T](*values: T) -> list[T]:
     """Return test parameters that are used only with `--all` or `--soak`."""
     return list(values) if ALL else []
 
 
-def one_scenario(*values: T) -> list[tuple[T, ...]]:
+def one_scenario[T](*values: T) -> list[tuple[T, ...]]:
     """Return test parameters that share one scenario, or with `--soak` get one each."""
     return [(value,) for value in values] if SOAK else [values]
 
 
-def in_soak(*values: T) -> list[T]:
+def in_soak[T](*values: T) -> list[T]:
     """Return test parameters that are used only with `--soak`."""
     return list(values) if SOAK else []
 
 
-def repetitions(values: Iterable[T], first: int) -> list[object]:
+def repetitions[T](values: Iterable[T], first: int) -> list[object]:
     """Return test parameters, of which all but the first few are marked `soak`."""
     return [pytest.param(each, marks=[soak] * (at >= first)) for at, each in enumerate(values)]

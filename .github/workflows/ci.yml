@@ -14,7 +14,6 @@ permissions:
 jobs:
   test:
     if: github.event_name == 'push' || github.event_name == 'pull_request'
-    # Its python3 is 3.12. The job `unit` covers the oldest and the newest supported version.
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -22,25 +21,14 @@ jobs:
         with:
           # Tests of compatibility take the released commits from the history.
           fetch-depth: 0
-      # The fault tests and the lab need root.
-      - run: sudo .ci/run
-
-  unit:
-    if: github.event_name == 'push' || github.event_name == 'pull_request'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 30
-    strategy:
-      matrix:
-        python: ["3.11", "3.13"]
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
-      # bin/test uses an existing .venv.
-      - run: python -m venv .venv && bin/test --unit
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: .node-version
+      # The fault tests and the lab need root.
+      - run: sudo env "PATH=$PATH" .ci/run
 
   long:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -60,6 +48,12 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: .node-version
       - name: Install MinIO
         if: matrix.part == 'integration'
         run: |
@@ -71,7 +65,8 @@ jobs:
         # An explicit shell has `pipefail`.
         shell: bash
         run: >
-          sudo env PGHA_TEST_POSTGRES_VERSION=${{ matrix.postgres }} PYTEST_ADDOPTS=-v ${{ matrix.more }}
+          sudo env "PATH=$PATH" PGHA_TEST_POSTGRES_VERSION=${{ matrix.postgres }}
+          PYTEST_ADDOPTS=-v ${{ matrix.more }}
           bin/test --part ${{ matrix.part }} 2>&1 | tee "$RUNNER_TEMP/test.log"
       - uses: actions/upload-artifact@v4
         if: always()

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from pgha.checks import production
 from pgha.checks.ascii_locale import ascii_only_databases_command
@@ -68,7 +67,6 @@ from pgha.status.state import ClusterState, ContainerStatus, NodeState
 from pgha.status.updates import unfinished_update_problems, update_remedy
 from pgha.waiting import at_once
 
-T = TypeVar("T")
 # The timeout for examining one host: its connection, its Docker engine and its directories.
 HOST_S = 2 * DOCTOR_S + DOCKER_S
 
@@ -312,7 +310,7 @@ def _examine_host(
     return facts, [_examine_node(reach, n, state.node(n.name)) for n in nodes]
 
 
-def _result_or_error(job: Callable[[], T]) -> T | PghaError:
+def _result_or_error[T](job: Callable[[], T]) -> T | PghaError:
     try:
         return job()
     except PghaError as error:

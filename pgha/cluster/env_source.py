@@ -190,7 +190,7 @@ class Source:
             if not self.path.stat().st_mode & READABLE_BY_OTHERS:
                 return False
             assignments, _ = parse_assignments(file_text(self.path, self.shown))
-        except (OSError, Usage):
+        except OSError, Usage:
             return False  # The file was readable a moment ago, so another process is changing it.
         return any(_is_secret(each.name, each.value) for each in assignments)
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from pgha.commands import docker
 from pgha.hosts.engine import find_image
@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from pgha.hosts.host import Host
     from pgha.hosts.relay import OnProgress
     from pgha.status.state import ClusterState, NodeState
-
-T = TypeVar("T")
 
 
 class ImageRejected(Refused):
@@ -64,7 +62,9 @@ def save_record(access: ClusterAccess, by: str, record: UpdateRecord) -> UpdateR
     return record
 
 
-def on_each_host(access: ClusterAccess, job: Callable[[str, Host], T]) -> dict[str, T | PghaError]:
+def on_each_host[T](
+    access: ClusterAccess, job: Callable[[str, Host], T]
+) -> dict[str, T | PghaError]:
     jobs = {name: partial(job, name, access.host(name)) for name in access.topology.hosts}
     return at_once(jobs, timeout_s=2 * DOCKER_S)
 

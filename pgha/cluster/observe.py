@@ -202,7 +202,7 @@ def read_stopped_node(reach: Reach, provision: Provision, seen: NodeState) -> No
         return replace(seen, error=f"{error.message} {error.cause}".strip())
     except PghaError as error:
         return replace(seen, error=error.in_full)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return replace(seen, error=f"Found no readable pgha data in the volumes of {node.name}.")
     if not report.node:
         # The directories lack the node's state files, so its past votes are unknown.

@@ -158,7 +158,7 @@ def _parse_lines(node: str, lines: tuple[str, ...]) -> Iterator[Entry]:
     for index, line in enumerate(lines):
         try:
             yield _parse_entry(node, index, json.loads(line))
-        except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
+        except ValueError, TypeError, KeyError, AttributeError, OverflowError:
             continue
 
 

@@ -19,7 +19,7 @@ def user_name() -> str:
     """Return the current user's name, or the numeric UID if the user has no name."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # Python 3.13 and later raise OSError instead of KeyError.
+    except OSError:
         return str(os.getuid())
 
 

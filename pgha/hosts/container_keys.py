@@ -76,7 +76,7 @@ class KeyCache:
                 if status.st_uid != os.geteuid() or stat.S_IMODE(status.st_mode) & 0o077:
                     return None
                 return parse_keys(file.read())
-        except (OSError, UnicodeDecodeError):
+        except OSError, UnicodeDecodeError:
             return None
 
     def store(self, keys: ContainerKeys) -> None:

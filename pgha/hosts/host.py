@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from pgha.commands.base import Command
 from pgha.hosts.connecting import Attempt
@@ -161,9 +161,6 @@ class ConnectionFull(Unreachable):
     """
 
 
-T = TypeVar("T")
-
-
 class ConnectionPool:
     """SSH connections to one server, opened on first use and when all others are dead or full.
 
@@ -217,7 +214,7 @@ class ConnectionPool:
         wire.close()
         raise Unreachable(f"The connection to {self._name} was closed.")
 
-    def use(self, deadline: Deadline, action: Callable[[SshConnection, Deadline], T]) -> T:
+    def use[T](self, deadline: Deadline, action: Callable[[SshConnection, Deadline], T]) -> T:
         """Run a short action on a usable connection, opening one if necessary.
 
         Raises Unreachable, or whatever the action raises.

@@ -127,7 +127,7 @@ def describe_lock_holder(note: str) -> str:
     try:
         document = json.loads(note)
         return f"A command is running ({document['owner']}), started at {document['since']}"
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return "Another operator's command is running"
 
 
@@ -148,7 +148,7 @@ def locked_error(
                 unchanged=True,
             )
         who, since = str(document["owner"]), f", running since {document['since']}"
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         who, since = "another operator", ""
     return Locked(f"{cluster} is locked by {who}{since} (lock on {host}).", next=inv("status"))
 
@@ -211,7 +211,7 @@ def _is_operator(user: int) -> bool:
     try:
         known = pwd.getpwuid(user)
         return os.stat(SOCKET).st_gid in os.getgrouplist(known.pw_name, known.pw_gid)
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return False
 
 
@@ -224,7 +224,7 @@ def _open_lock_file(cluster: str) -> int:
         for flags in (os.O_RDWR, os.O_RDONLY):
             try:
                 return _require_regular_file(cluster, os.open(path, flags | safe))
-            except (FileNotFoundError, PermissionError):
+            except FileNotFoundError, PermissionError:
                 continue
             except OSError as error:
                 # On a read-only file system, retry read-only: flock needs only read access.

@@ -5,15 +5,13 @@ from __future__ import annotations
 from dataclasses import Field, dataclass, field
 from enum import Enum, auto
 from ipaddress import IPv4Address
-from typing import TypeVar, cast
+from typing import cast
 
 from pgha.protocol.releases import FIRST, Release
 from pgha.settings import kinds
 from pgha.settings.consequences import CONTENTS_STAY_BEHIND, Cost, Tradeoff
 from pgha.settings.destination import MAYBE_DESTINATION, Destination
 from pgha.settings.kinds import Kind
-
-T = TypeVar("T")
 
 # The numbers of the additional standbys, whose variables begin with `STANDBY_2_` and so on.
 EXTRA_STANDBYS = (2, 3, 4, 5)
@@ -73,7 +71,7 @@ class NodeKey:
     label: str = ""
 
 
-def variable(
+def variable[T](
     kind: Kind[T],
     default: str,
     text: str,
@@ -119,7 +117,7 @@ def variable(
     return cast(T, field(repr=not masked, metadata=about))
 
 
-def of_second_repository(first: T, counted: Counted = Counted.IF_SET) -> T:
+def of_second_repository[T](first: T, counted: Counted = Counted.IF_SET) -> T:
     """Declare the BACKUP_2_ variable that corresponds to `first`, a field that `variable` made."""
     about = cast("Field[T]", first).metadata
     return variable(

@@ -11,12 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum
 from ipaddress import IPv4Address, IPv4Network
-from typing import Generic, TypeVar
 
 from pgha.commands.base import Secret
-
-T = TypeVar("T")
-E = TypeVar("E", bound=Enum)
 
 
 class InvalidValue(ValueError):
@@ -27,7 +23,7 @@ class InvalidValue(ValueError):
 
 
 @dataclass(frozen=True)
-class Kind(Generic[T]):
+class Kind[T]:
     """The type of a variable's value.
 
     expected: a noun phrase that describes valid values ("a port from 1 to 65535").
@@ -74,7 +70,7 @@ def seconds(low: float, high: float) -> Kind[float]:
     return Kind(f"a number of seconds from {low:g} to {high:g}", read)
 
 
-def choice(members: type[E]) -> Kind[E]:
+def choice[E: Enum](members: type[E]) -> Kind[E]:
     """Return a `Kind` that accepts an enum's values, case-insensitively."""
     words = [str(member.value) for member in members]
 

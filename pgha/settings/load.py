@@ -196,7 +196,7 @@ def exists(path: Path) -> bool:
     """Tell whether a path exists, even if it is not readable."""
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         # ValueError means that the name contains a NUL.
         return False
     except OSError:

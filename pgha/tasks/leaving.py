@@ -1,8 +1,7 @@
 """Exits the process with the right code even if hanging threads remain.
 
 A thread that waits for an unresponsive host is abandoned as a daemon (see `pgha.waiting`). If it
-wakes up while the interpreter shuts down, it can abort the whole process (CPython before 3.14,
-pthread_exit: "FATAL: exception not rethrown", status 134; seen in 2 of 150 interrupted commands).
+is printing while the interpreter shuts down, Python aborts ("could not acquire lock", status 134).
 So the process skips the shutdown if such threads exist. It also does so if its terminal is gone,
 since a shutdown that cannot flush exits with 120 (Python, "sys.exit").
 """
@@ -54,7 +53,7 @@ def _try_flush(stream: TextIO) -> bool:
     """
     try:
         stream.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

@@ -25,9 +25,11 @@ RUN set -eu; \
         python3-sqlalchemy python3-django node-pg ruby-activerecord ruby-pg \
         libpostgresql-jdbc-java libhikaricp-java libslf4j-java default-jdk-headless \
         python3-dj-database-url python3-fastapi python3-greenlet \
-        haproxy docker-compose postgresql-client procps socat; \
+        haproxy docker-compose postgresql-client procps socat libatomic1; \
     apt-get download miniflux && dpkg --extract miniflux_*.deb / && rm miniflux_*.deb; \
     rm -rf /var/lib/apt/lists/*
+COPY node /usr/local/bin/
+RUN node --version
 ENV NODE_PATH=/usr/share/nodejs CLASSPATH=/writers:/usr/share/java/postgresql.jar:/usr/share/java/HikariCP.jar:/usr/share/java/slf4j-api.jar:/usr/share/java/slf4j-nop.jar
 COPY --from=compiled /build/with_pgx /writers/
 COPY writers/ /writers/

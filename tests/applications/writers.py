@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import shutil
 import subprocess
+import tempfile
 import textwrap
 import threading
 import time
@@ -91,8 +93,24 @@ def container_options() -> tuple[str, ...]:
 
 def build(settings: Settings) -> None:
     """Build the drivers' image on this machine's Docker engine, unless it is up to date."""
-    programs = (file for file in HERE.glob("*/*") if file.parent.name not in NOT_IN_THE_IMAGE)
-    build_once(IMAGE, HERE, (HERE / "Dockerfile", *programs), BASE=base_name(settings))
+    with tempfile.TemporaryDirectory() as directory:
+        unused = shutil.ignore_patterns(*NOT_IN_THE_IMAGE)
+        context = shutil.copytree(HERE, Path(directory, "context"), ignore=unused)
+        # Debian's Node.js is older than the one that users have, so the image gets this machine's.
+        node = shutil.copy(_node_executable(), context / "node")
+        files = (context / "Dockerfile", node, *context.glob("*/*"))
+        build_once(IMAGE, context, files, BASE=base_name(settings))
+
+
+def _node_executable() -> str:
+    wanted = int((HERE.parents[1] / ".node-version").read_text())
+    needs = f"The drivers' tests need Node.js {wanted} or later on PATH."
+    assert shutil.which("node"), needs
+    # On PATH may be only a version manager's script.
+    script = "process.versions.node + ' ' + process.execPath"
+    version, path = subprocess.check_output(("node", "-p", script), text=True).split(maxsplit=1)
+    assert int(version.partition(".")[0]) >= wanted, f"{needs} It has {version}."
+    return path.strip()
 
 
 def source_contains_block(block: str, source: str) -> bool:

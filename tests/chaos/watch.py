@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 from pgha.messages.errors import Failed
 from pgha.waiting import wait_until
@@ -35,8 +35,6 @@ TABLE = (
 FIRST_ANSWERS_S = 180.0
 RESTART_CHECK_S = 0.3
 EXITS_S = 10.0
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -226,7 +224,7 @@ class Watch:
                 return
 
 
-def until(condition: Callable[[], T], *, timeout_s: float, what: str, pause_s: float = 0.1) -> T:
+def until[T](condition: Callable[[], T], *, timeout_s: float, what: str, pause_s: float = 0.1) -> T:
     """Wait until a condition is true, and return its value.
 
     Raises AssertionError with the last observation on timeout.

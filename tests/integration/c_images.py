@@ -21,7 +21,10 @@ def build_once(tag, context, files, **arguments):
 
     Docker's own cache would install all packages again whenever the base image has been rebuilt.
     """
-    inputs = [(str(file.relative_to(context)), file.read_bytes()) for file in sorted(files)]
+    inputs = [
+        (str(file.relative_to(context)), hashlib.sha256(file.read_bytes()).hexdigest())
+        for file in sorted(files)
+    ]
     label = f"{LABEL}={hashlib.sha256(repr((inputs, arguments)).encode()).hexdigest()}"
     if not docker("image", "ls", "-q", f"--filter=label={label}", tag).strip():
         build(tag, context, f"--label={label}", **arguments)

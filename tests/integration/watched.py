@@ -102,7 +102,7 @@ def watched_cluster(name, directory, **settings):
 def process_state(pid):
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return "X"
 
 

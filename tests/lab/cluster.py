@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from dotenv import dotenv_values
 
@@ -188,11 +187,8 @@ def bare_hosts(name: str) -> Iterator[Lab]:
         lab.down()
 
 
-C = TypeVar("C", bound=BaseLabCluster)
-
-
 @contextmanager
-def running(made: C, *, units: bool = True) -> Iterator[C]:
+def running[C: BaseLabCluster](made: C, *, units: bool = True) -> Iterator[C]:
     """Initialize the cluster, start its client, and tear both down afterwards.
 
     units: install systemd units, so that a node restarts with its host or if its container dies.

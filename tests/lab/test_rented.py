@@ -12,6 +12,7 @@ import re
 import shlex
 import subprocess
 import sys
+import sysconfig
 import time
 from contextlib import contextmanager
 from functools import partial
@@ -481,8 +482,7 @@ def test_swarm_on_public_addresses_admits_only_members_and_can_replace_a_dead_ho
 # Sets up rootless Docker for a user without sudo, and copies the image to avoid a rebuild.
 ROOTLESS = """
 set -eu
-apt-get install -yqq --no-install-recommends rootlesskit slirp4netns uidmap mmdebstrap \\
-    python3-fabric python3-dotenv python3-jinja2 python3-rich python3-pg8000 python3-yaml
+apt-get install -yqq --no-install-recommends rootlesskit slirp4netns uidmap mmdebstrap
 [ -e /dev/net/tun ] || { mkdir -p /dev/net; mknod -m 666 /dev/net/tun c 10 200; }
 useradd --create-home --home-dir /data/me me
 install -d -m 700 -o me /run/me
@@ -491,8 +491,8 @@ until docker -H unix:///run/me/docker.sock info > /dev/null; do sleep 1; done
 docker save pgha/postgres-cluster:built-17 | docker -H unix:///run/me/docker.sock load
 """
 TRIAL = """
-set -eu; cd; export DOCKER_HOST=unix:///run/me/docker.sock PYTHONPATH=/opt
-pgha() { python3 -m pgha.tasks.program "$@"; }
+set -eu; cd; export DOCKER_HOST=unix:///run/me/docker.sock PYTHONPATH=/opt:/opt/libraries
+pgha() { /opt/python/bin/python3 -m pgha.tasks.program "$@"; }
 pgha new dev; pgha setup -e dev; pgha db.create shop -e dev; pgha failover -e dev
 echo "SELECT 6 * 7" | pgha psql shop -e dev
 pgha destroy --data --yes -e dev; find .local/share/pgha -type f | wc -l
@@ -503,6 +503,9 @@ def test_a_local_trial_works_with_rootless_docker(operator):
     host = f"{operator.lab.name}-node-0"
     for part in ("pgha", "templates"):
         docker("cp", str(ROOT / part), f"{host}:/opt")
+    # Debian's Python is too old for pgha, so the host gets this one.
+    docker("cp", "--follow-link", sys.base_prefix, f"{host}:/opt/python")
+    docker("cp", sysconfig.get_path("purelib"), f"{host}:/opt/libraries")
     docker("exec", host, "sh", "-c", ROOTLESS, timeout_s=RECOVERY_S)
     said = docker("exec", "-u", "me", host, "sh", "-c", TRIAL, timeout_s=RECOVERY_S).split()
     assert ("42" in said, said[-1]) == (True, "0")

@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 from hypothesis import settings
 
+from tests import system_calls
 from tests.extent import SOAK
+
+system_calls.add_missing()
 
 # Hypothesis has no deadline, because an example's duration reflects machine load, not correctness.
 # Regular runs use the same examples each time, so a failure is caused by a change. Soak runs

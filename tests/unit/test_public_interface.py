@@ -79,7 +79,8 @@ def test_an_exported_type_documents_its_fields_and_parameters(name):
         texts = " ".join(each.__doc__ or "" for each in kind.__mro__)
         found["fields"] = undocumented("" if kind.__doc__.startswith(f"{name}(") else texts, fields)
     for method, function in inspect.getmembers(kind, inspect.isroutine):
-        if method[0] != "_" and is_from_pgha(function):
+        # A `cached_property` counts as a routine too.
+        if method[0] != "_" and callable(function) and is_from_pgha(function):
             parameters = (each for each in inspect.signature(function).parameters if each != "self")
             found[method] = undocumented(inspect.getdoc(function), parameters)
     assert {member: names for member, names in found.items() if names} == {}

@@ -44,7 +44,7 @@ class SshAgent:
             self._record_failure(
                 f"Timed out after {limit} waiting for the SSH agent to list its keys."
             )
-        except (OSError, paramiko.SSHException):
+        except OSError, paramiko.SSHException:
             self.close()
         for key in self._protocol.get_keys():
             if reason := self._approvals.denial_reason(server, key.blob):
@@ -65,7 +65,7 @@ class SshAgent:
                 f"Timed out after {limit} waiting for the SSH agent to sign with {name}. It may "
                 "need a confirmation or a touch of the security key."
             )
-        except (OSError, paramiko.SSHException):
+        except OSError, paramiko.SSHException:
             self._record_failure(f"The SSH agent could not sign with {name}.")
         self._approvals.deny(self._server, key.blob, self.hints[-1])
         return None

@@ -98,16 +98,16 @@ class KeyAuthentication:
         secret = passphrase.encode() if passphrase and has_passphrase(file) else None
         try:
             return read_key(file, secret)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             if file not in self._hop.optional and self._missing is None:
                 self._missing = file
         except OSError as error:
             self._hints.append(f"{file} cannot be read: {error.strerror}.")
-        except (paramiko.PasswordRequiredException, TypeError):
+        except paramiko.PasswordRequiredException, TypeError:
             self._hints.append(
                 f"{file} has a passphrase and is not in the SSH agent. Add it with ssh-add."
             )
-        except (paramiko.SSHException, UnknownKeyType, UnsupportedAlgorithm, ValueError):
+        except paramiko.SSHException, UnknownKeyType, UnsupportedAlgorithm, ValueError:
             if passphrase and has_passphrase(file):
                 self._hints.append(f"Incorrect passphrase for {file}.")
             elif file not in self._hop.optional and file.suffix != ".pub":
@@ -188,9 +188,9 @@ def has_passphrase(file: Path) -> bool:
     """Tell whether a key file is protected by a passphrase."""
     try:
         read_key(file)
-    except (paramiko.PasswordRequiredException, TypeError):
+    except paramiko.PasswordRequiredException, TypeError:
         return True
-    except (OSError, paramiko.SSHException, UnknownKeyType, UnsupportedAlgorithm, ValueError):
+    except OSError, paramiko.SSHException, UnknownKeyType, UnsupportedAlgorithm, ValueError:
         return False
     return False
 
@@ -223,5 +223,5 @@ def _read_public_key_file(file: Path) -> bytes | None:
     """Return the key or certificate in a one-line public key file, or None if unreadable."""
     try:
         return base64.b64decode(file.read_text().split()[1])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None

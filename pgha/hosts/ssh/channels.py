@@ -237,7 +237,7 @@ class LineSession:
         try:
             self._channel.settimeout(max(deadline.left_s, POLL_INTERVAL_S))
             self._channel.sendall(line.encode() + b"\n")
-        except (OSError, EOFError):
+        except OSError, EOFError:
             raise self._closed_error() from None
 
     def _receive(self, deadline: Deadline) -> bytes:
@@ -301,7 +301,7 @@ class SshStream:
     def write(self, data: bytes) -> None:
         try:
             self._channel.sendall(data)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             self._channel.status_event.wait(EXIT_WAIT_S)
             raise early_exit_error(self._name, self._command, self._build_result()) from None
 

@@ -189,7 +189,7 @@ class _ParamikoConnection:
             # Either nothing listens on the forwarded port, or sshd's MaxSessions is exceeded.
             kind_of = Unreachable if dest_addr else ConnectionFull
             raise kind_of(f"{self._name} refused an SSH channel: {refusal.text}.") from None
-        except (paramiko.SSHException, EOFError, OSError):
+        except paramiko.SSHException, EOFError, OSError:
             if self._transport.is_active():
                 late = f"Timed out after {deadline} waiting for {self._name} to open a channel."
                 raise ConnectionStalled(late) from None
@@ -227,7 +227,7 @@ def _start_command(name: str, channel: paramiko.Channel, line: str, deadline: De
         # Paramiko waits for the server's confirmation without a timeout.
         with _on_timeout(deadline, channel.close):
             channel.exec_command(line)
-    except (paramiko.SSHException, EOFError, OSError):
+    except paramiko.SSHException, EOFError, OSError:
         within = f" within {deadline}" if deadline.passed else ""
         raise Unreachable(f"The SSH server on {name} did not start the command{within}.") from None
 
@@ -332,7 +332,7 @@ def _parse_container_keys(
     try:
         public = paramiko.Ed25519Key(data=base64.b64decode(keys.host_key.split()[1]))
         return public, paramiko.Ed25519Key.from_private_key(io.StringIO(keys.private.reveal()))
-    except (paramiko.SSHException, ValueError):
+    except paramiko.SSHException, ValueError:
         raise Unreachable(f"Could not read the SSH keys of {container}.") from None
 
 

@@ -91,7 +91,7 @@ def read_config(store: Path, name: str) -> MachineConfig | None:
     file = config_path(store, name)
     try:
         stored = parse_config(file.read_text(), file)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     # A store copied from another computer has that computer's paths, but the key is next to
     # config.json.

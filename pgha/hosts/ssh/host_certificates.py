@@ -36,7 +36,7 @@ def certificate_error(blob: bytes, authorities: frozenset[bytes], name: str, now
             return "The host presented no certificate."
         signer = certificate.signature_key()
         certificate.verify_cert_signature()
-    except (ValueError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, InvalidSignature, UnsupportedAlgorithm:
         return "The host certificate is invalid or uses an unsupported signature algorithm."
     public = signer.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     names = [each.decode("utf-8", "replace").lower() for each in certificate.valid_principals]

@@ -68,7 +68,7 @@ def known_keys(hop: Hop) -> tuple[KnownHostEntry, ...]:
     for file in hop.known_hosts:
         try:
             lines += parse_known_hosts(file.read_text("utf-8", "replace"))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         except OSError as error:
             unread.append(Unreachable(f"{file} cannot be read: {error.strerror}."))

@@ -74,6 +74,7 @@ def test_virtualenv_interrupted_before_pip_was_installed_is_completed(
     shutil.copytree(source, tmp_path / "checkout")
     (tmp_path / "checkout/bin").mkdir()
     shutil.copy(ROOT / "bin/have-venv", tmp_path / "checkout/bin")
+    shutil.copy(ROOT / ".python-version", tmp_path / "checkout")
     venv.create(tmp_path / "checkout/.venv", symlinks=True)
     (tmp_path / "checkout/.venv/bin/activate").unlink()
     # Installing the dependencies would take half a minute, and test nothing new.

@@ -6,14 +6,11 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TypeVar
 
 from pgha.images.inputs import image_name
 from tests.client.client import docker
 from tests.integration.image import IMAGE
 from tests.integration.real_cluster import RealCluster
-
-C = TypeVar("C", bound=RealCluster)
 
 USER = "application"
 
@@ -53,7 +50,7 @@ def add_standby(cluster: RealCluster) -> None:
 
 
 @contextmanager
-def from_own_image(made: C) -> Iterator[C]:
+def from_own_image[C: RealCluster](made: C) -> Iterator[C]:
     """Start the cluster and a client from an image name that no other cluster uses."""
     image = image_name(made.settings)
     docker("tag", IMAGE, image)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import io
 import subprocess
 import sys
@@ -217,6 +218,14 @@ def test_code_in_the_image_imports_only_modules_that_the_image_contains() -> Non
     there = {f"pgha/{path}".removesuffix(".py").removesuffix("/__init__") for path in files}
     outside = [(path, x) for path, x in lines if x.split()[1].replace(".", "/") not in there]
     assert outside == []
+
+
+def test_code_for_containers_and_hosts_has_the_syntax_of_debian_12s_python():
+    programs = Path(inputs.__file__).parents[1].glob("programs/**/*.py")
+    files = node_files() | {str(path): path.read_bytes() for path in programs}
+    for path, content in files.items():
+        if path.endswith(".py"):
+            assert ast.parse(content, path, feature_version=(3, 11))
 
 
 def test_demo_can_import_the_base_builder_before_dependencies_are_installed() -> None:

@@ -14,7 +14,7 @@ def find(name, *modules):
     for module in modules:
         try:
             return getattr(importlib.import_module(module), name)
-        except (ImportError, AttributeError):
+        except ImportError, AttributeError:
             continue
     return None
 

@@ -171,7 +171,7 @@ def test_published_url_points_containers_to_the_local_proxy(proxy, mentioned):
 def test_unreachable_host_is_omitted_from_the_url_with_a_warning():
     whole = published_endpoint("eth0", MODE="ha", direct=True)
     told = (Unreachable("timed out."), "2: eth0 inet 10.1.0.2/24", Unreachable("timed out."))
-    nodes = tuple(map(resolve_interface, whole.topology.nodes, told))
+    nodes = tuple(map(resolve_interface, whole.topology.nodes, told, strict=True))
     short = replace(whole, topology=replace(whole.topology, nodes=nodes))
     assert "@10.1.0.2:5433/" in short.uri()
     (warning,) = missing_host_warnings(short, "uri")

@@ -161,7 +161,7 @@ def take_over(
     changing, server, prepared = context.changing, request.server, None
     try:
         notes = _current_differences(context, move, server) if move.phase is Phase.FOLLOWING else ()
-    except (Failed, Refused):
+    except Failed, Refused:
         # The verb of an interrupted command continues, and may have closed the source just now.
         notes, move = (), _required(migrate.read_move(context))
         if move.phase is Phase.FOLLOWING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from pgha.cluster.context import Context
 from pgha.cluster.procedures.backup.restore import find_own_backup
@@ -36,7 +36,6 @@ from pgha.provision.backups import backup_config, backup_directory, sftp_login_k
 from pgha.provision.container import HELPER_LABEL
 from pgha.provision.pre_upgrade import pre_upgrade_image
 
-R = TypeVar("R")
 Write = Callable[[bytes], object]
 # How long an interrupted helper container may take to remove its files. The node removes any that
 # remain.
@@ -91,7 +90,7 @@ def build_backups_argument(context: Context, origin: Origin) -> Secret:
     return Secret(json.dumps(to_json(backups)))
 
 
-def run(context: Context, title: str, origin: Origin, call: Call[R], write: Write = len) -> R:
+def run[R](context: Context, title: str, origin: Origin, call: Call[R], write: Write = len) -> R:
     """Run a verb in a helper container on the first node with enough disk space.
 
     write: receives the pieces of the file that the verb sends.

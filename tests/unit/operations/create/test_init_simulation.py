@@ -11,7 +11,6 @@ import json
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cache
-from itertools import count
 from typing import Any
 
 import pytest
@@ -66,7 +65,7 @@ class Hosts(Model):
     def __init__(self, topology: Topology, seed: int = 0) -> None:
         super().__init__(topology, seed)
         self.provision = provision(topology)
-        self.births = count(1)
+        self.births = 0
         self.networks: dict[str, dict[str, str]] = {host: {} for host in topology.hosts}
         self.swarm = Swarm()
         paths = [path for n in topology.nodes for path in n.volumes.all()]
@@ -228,7 +227,8 @@ class Hosts(Model):
             self._reset_node(node)
         elif any(self.volumes[path] for path in volumes):
             raise InvariantViolated(f"rule 5: {node.name}'s files are overwritten")
-        stamp = f"init {next(self.births)}"
+        self.births += 1
+        stamp = f"init {self.births}"
         mounts = self.provision.mounts(self.topology.node(node.name))
         for file in document["files"]:
             mount = next(m for m in mounts if file["path"].startswith(f"{m.target}/"))

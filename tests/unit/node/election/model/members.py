@@ -20,7 +20,7 @@ from tests.unit.node.election.model.cluster import Cluster
 from tests.unit.node.election.model.node import Node
 from tests.unit.node.election.model.verbs import Refused, Verb
 
-Steps = Generator[float, None, None]
+Steps = Generator[float]
 Order = Callable[[MemberList, MemberList, str], tuple[str, ...]]
 
 

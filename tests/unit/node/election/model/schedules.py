@@ -201,7 +201,7 @@ def _run_verb_as_operator(node: Node, verb: Verb) -> None:
     """Run a verb as an operator does over SSH, so that it survives the agent's exit."""
     try:
         pause_s = next(verb)
-    except (StopIteration, verbs.Refused):
+    except StopIteration, verbs.Refused:
         return
     node.later(pause_s, lambda: _run_verb_as_operator(node, verb))
 
