@@ -20,8 +20,8 @@ def _checked(result):
     return result
 
 
-def pidfd_open(pid):
-    return _checked(_LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0))
+def pidfd_open(pid, flags=0):
+    return _checked(_LIBC.syscall(_SYS_PIDFD_OPEN, pid, flags))
 
 
 def memfd_create(name):
