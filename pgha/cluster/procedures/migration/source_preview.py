@@ -133,7 +133,10 @@ def _tls(source: Source) -> ssl.SSLContext | bool | None:
     options = _options(source)
     mode = options.get("sslmode", "verify-full" if "sslrootcert" in options else "prefer")
     if mode.startswith("verify"):
-        return ssl.create_default_context()
+        context = ssl.create_default_context()
+        # Like libpq, accept an authority made by `openssl req -x509`, which has no key usage.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        return context
     return {"disable": False, "require": True}.get(mode)
 
 
