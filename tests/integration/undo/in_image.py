@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 
-from pgha.images.inputs import node_files
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.real_cluster import LIMIT_S, ROOT
@@ -12,10 +11,9 @@ from tests.integration.real_cluster import LIMIT_S, ROOT
 
 def _options():
     options = ("--rm", "--network=none", "--user=postgres", "--tmpfs=/tmp", "--workdir=/src")
-    # The package's own `__init__.py` refuses the image's Python.
-    code = sorted({f"pgha/{path.partition('/')[0]}" for path in node_files()})
-    mounts = (f"--volume={ROOT / name}:/src/{name}:ro" for name in (*code, "tests", "bench"))
-    return (*options, *mounts)
+    mounts = (f"--volume={ROOT / name}:/src/{name}:ro" for name in ("tests", "bench"))
+    # The image's own copy of pgha: the checkout's package refuses the image's Python.
+    return (*options, *mounts, "--env=PYTHONPATH=/usr/lib/pgha")
 
 
 def run_module_in_image(module, *arguments):
