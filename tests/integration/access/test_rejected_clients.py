@@ -43,7 +43,7 @@ def start_application_host(cluster, stack):
     spec = local_proxy.container_spec(provision, local_proxy.GATEWAY, "127.0.0.1")
     names, certificates = [f"{cluster.name}-test-{each}" for each in ("gateway", "proxy")], []
 
-    def state(name, config=None):
+    def state(name, config=""):
         with contextlib.suppress(subprocess.CalledProcessError, ValueError):  # It is starting.
             return json.loads(run(local_proxy.control_command(name, config)))
 
