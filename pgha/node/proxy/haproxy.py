@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from ipaddress import IPv4Address, IPv6Address
 from pathlib import Path
+from typing import NamedTuple
 
 from pgha.node.proxy.routing import Routes
 from pgha.node.proxy.tracing import Connection, recent_connections
@@ -22,10 +23,25 @@ _MASTER, _SOURCES = RUN / "master.sock", RUN / "sources"
 REPLY_S = 30.0
 # As in the template.
 MAX_CONNECTIONS = 8000
-# A session's backend and server, and the state of its connection to that server.
-_SESSION = re.compile(r"^0x\w+: .* be=(\S+) srv=(\S+) .* (?:scb|s1)=\[(\d+),", re.MULTILINE)
+# An old worker's sessions to close before the routes are checked again, and those of one request.
+CLOSE_AT_ONCE, CLOSE_PER_REQUEST = 1000, 100
+_SESSION = re.compile(r"^(0x\w+): .* be=(\S+) srv=(\S+) .* (?:scb|s1)=\[(\d+),", re.MULTILINE)
 # In the lower states, a session is still connecting.
 _ESTABLISHED = 8
+# What a worker from before a reload replies to every command that names a server.
+_STOPPED = "Proxy is disabled"
+
+
+class _Session(NamedTuple):
+    """A line of `show sess`.
+
+    server: `BACKEND/SERVER`.
+    state: that of the connection to the server.
+    """
+
+    name: str
+    server: str
+    state: int
 
 
 def attached_subnets() -> str:
@@ -115,7 +131,7 @@ class HAProxy:
     def close_sessions(self, closes: Callable[[str, str], bool]) -> bool:
         """Close sessions by their backend and server, also in the workers from before a reload.
 
-        Return whether some are left.
+        Return whether some may be left.
         """
         workers = re.findall(r"^(\d+) +worker", self._ask(_MASTER, "show proc"), re.MULTILINE)
         left = [self._close_in_worker(f"@!{worker}", closes) for worker in workers]
@@ -125,22 +141,32 @@ class HAProxy:
         """Close whole servers, each once no session is connecting to it any more.
 
         If HAProxy closes a session that is still connecting, it leaves the client waiting for ever.
-        Single sessions cannot be closed safely: they are named by their memory address, which a
-        new session may have by the time the command runs.
+        While a worker accepts clients, single sessions cannot be closed safely: they are named by
+        their memory address, which a new session may have by the time the command runs.
         """
-        in_use = {server for server, state in self._sessions(worker) if state == _ESTABLISHED}
+        sessions = self._sessions(worker)
+        in_use = {each.server for each in sessions if each.state == _ESTABLISHED}
         if not (servers := {server for server in in_use if closes(*server.split("/"))}):
             return False
-        self._ask(_MASTER, ";".join(f"{worker} set server {s} state maint" for s in servers))
-        connecting = {server for server, state in self._sessions(worker) if state < _ESTABLISHED}
+        disable = (f"{worker} set server {server} state maint" for server in servers)
+        if _STOPPED in self._ask(_MASTER, ";".join(disable)):
+            self._close_singly(worker, [each for each in sessions if each.server in servers])
+            return True
+        connecting = {each.server for each in self._sessions(worker) if each.state < _ESTABLISHED}
         for server in servers - connecting:
             self._ask(_MASTER, f"{worker} shutdown sessions server {server}")
         return bool(servers & connecting)
 
-    def _sessions(self, worker: str) -> set[tuple[str, int]]:
-        """Return each `BACKEND/SERVER` that has sessions, with their states."""
+    def _close_singly(self, worker: str, sessions: list[_Session]) -> None:
+        """Close some of the established sessions of a worker that accepts no more clients."""
+        names = [each.name for each in sessions if each.state == _ESTABLISHED][:CLOSE_AT_ONCE]
+        commands = [f"{worker} shutdown session {name}" for name in names]
+        for first in range(0, len(commands), CLOSE_PER_REQUEST):
+            self._ask(_MASTER, ";".join(commands[first : first + CLOSE_PER_REQUEST]))
+
+    def _sessions(self, worker: str) -> list[_Session]:
         found = _SESSION.findall(self._ask(_MASTER, f"{worker} show sess"))
-        return {(f"{backend}/{server}", int(state)) for backend, server, state in found}
+        return [_Session(name, f"{be}/{server}", int(state)) for name, be, server, state in found]
 
 
 def route_commands(

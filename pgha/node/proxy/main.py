@@ -100,7 +100,7 @@ class Supervisor:
     def _close_sessions(self) -> bool:
         """Close the sessions of a replaced node, or of a host that has lost its access.
 
-        Return whether some are left.
+        Return whether some may be left.
         """
         is_gateway = self._config.offer is not None
         if time.monotonic() >= self._close_until or not (is_gateway or self._routes.is_open):

@@ -12,6 +12,7 @@ from pgha.settings.load import parse
 from pgha.settings.proxy import ProxyAddress
 from pgha.settings.topology import topology
 from tests.client.client import client_image, docker
+from tests.extent import first_line
 from tests.integration.image import IMAGE, SOURCE
 from tests.integration.real_cluster import ROOT
 
@@ -86,12 +87,21 @@ address = ("127.0.0.1", 1)
 pairs = [(socket.create_connection(address, 30), listener.accept()[0]) for _ in range(2500)]
 for client, server in pairs:
     server.send(b"x"), client.recv(1)
-print(haproxy.close_sessions(lambda backend, _: backend == "crowd"))
+if sys.argv[1] == "reloaded":
+    assert haproxy.load(ProxyConfig(text), "") == ""
+    haproxy.ping()
+rounds = 1
+while haproxy.close_sessions(lambda backend, _: backend == "crowd"):
+    rounds += 1
+print(rounds)
 print(sum(client.recv(1) == b"" for client, _ in pairs))
 """
 
 
-def test_thousands_of_sessions_are_closed_at_once():
+# An old worker's sessions are closed in parts, between which the routes can change.
+@first_line
+@pytest.mark.parametrize(("worker", "rounds"), [("current", "1"), ("reloaded", "4")])
+def test_thousands_of_sessions_are_closed(worker, rounds):
     container = (
         "run",
         "--rm",
@@ -100,8 +110,8 @@ def test_thousands_of_sessions_are_closed_at_once():
         "--ulimit=nofile=16384",
         "--entrypoint=python3",
     )
-    said = docker(*container, IMAGE, "-c", CROWD)
-    assert said.split()[-2:] == ["False", "2500"]
+    said = docker(*container, IMAGE, "-c", CROWD, worker)
+    assert said.split()[-2:] == [rounds, "2500"]
 
 
 # A listener with a full queue drops every SYN, so HAProxy's session with it is still connecting.
