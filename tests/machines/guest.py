@@ -74,6 +74,19 @@ class Guest:
         """Run a script as root, and return its output."""
         return self.run("bash", "-euo", "pipefail", "-c", script, stdin=stdin).stdout.strip()
 
+    def save_logs(self) -> None:
+        """Copy the journal and the containers' logs to the folder, as far as the guest has them."""
+        scripts = {
+            "journal.log": "journalctl --output short-iso",
+            "containers.log": (
+                "for name in $(docker ps --all --format '{{.Names}}'); do "
+                'echo "==> $name"; docker logs --timestamps "$name" 2>&1; done'
+            ),
+        }
+        for file, script in scripts.items():
+            done = self.run("sh", "-c", script, check=False)
+            (self.folder / file).write_text(done.stdout + done.stderr)
+
     @contextlib.contextmanager
     def running(self, disks: Disks, private_link: str = _CLOSED_NETWORK) -> Iterator[None]:
         """Boot a new guest, and cut its power after the block.

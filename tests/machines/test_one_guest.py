@@ -1,7 +1,7 @@
 """The life of a one-node cluster on Debian 13 with its own kernel, AppArmor and systemd.
 
 The tests share the guest, and run in order. build/machines/run has the last run's transcript of
-pgha's commands, and the guest's console.
+pgha's commands, and the guest's console, journal and container logs.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ def guest():
     made = Guest(1, RUN / "db1")
     with made.running(disks):
         yield made
+        made.save_logs()
 
 
 @pytest.fixture(scope="module")
