@@ -34,6 +34,10 @@ def require_primary(state: ClusterState, refused: str = "") -> NodeState:
         why, remedy = timeout_message(late), AGAIN
     elif error := common_start_error(state):
         why = f"There is no primary, because PostgreSQL fails to start{error_suffix(error)}."
+    elif stalled := connectivity.stalled_primaries(state):
+        server = state.node(stalled[0]).postgres
+        cause = error_suffix(server.error if server else "")
+        why = f"PostgreSQL on the primary, {stalled[0]}, is running but did not respond{cause}."
     elif all(node.reachability in NO_REPORT for node in state.nodes):
         why = "Cannot find the primary, because no node could be queried."
     causes = tuple(f"{n.name}: {n.silence}." for n in state.nodes if n.reachability in NO_REPORT)

@@ -107,6 +107,15 @@ def unresponsive_new_primary(state: ClusterState) -> str | None:
     return next((name for name, agent in _primaries_by_own_agent(state) if agent.opening), None)
 
 
+def stalled_primaries(state: ClusterState) -> tuple[str, ...]:
+    """Return the primaries by their own agent's report whose running PostgreSQL did not respond.
+
+    They include one that has also failed its agent's check, which high load alone can cause.
+    """
+    names = (name for name, _ in _primaries_by_own_agent(state))
+    return tuple(name for name in names if state.node(name).reachability in ROLE_PENDING)
+
+
 def _primaries_by_own_agent(state: ClusterState) -> Iterator[tuple[str, Agent]]:
     """Yield the nodes that are the primary of the newest term according to their agent only."""
     for node in state.having(Role.UNKNOWN) if state.primary is None else ():
@@ -181,12 +190,7 @@ def busy_nodes(state: ClusterState) -> tuple[str, ...]:
         node = state.node(name)
         return node.answers or (node.reachability in TIMED_OUT and sends_heartbeats(state, name))
 
-    stalled = (
-        name
-        for name, _ in _primaries_by_own_agent(state)
-        if state.node(name).reachability in ROLE_PENDING
-    )
-    alive = filter(is_alive, unresponsive_live_nodes(state))
+    alive, stalled = filter(is_alive, unresponsive_live_nodes(state)), stalled_primaries(state)
     return tuple(dict.fromkeys((*alive, *stalled, *(n.name for n in state.nodes if n.logging_in))))
 
 
@@ -231,6 +235,8 @@ def slow_nodes(state: ClusterState) -> tuple[str, ...]:
     slow = (
         serving_primary_missed_by_probe(state),
         unresponsive_new_primary(state),
+        # Waiting for a primary that hangs would delay the failover, if there can be one.
+        *(() if state.having(Role.STANDBY) else stalled_primaries(state)),
         *state.late_standbys,
         *heard,
     )

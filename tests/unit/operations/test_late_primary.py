@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from pgha.messages.errors import Refused
 from pgha.operations.last_primary import last_primary
 from pgha.operations.primary import require_primary
 from pgha.operations.recovery.rejoin import primary_to_follow
+from pgha.status.connectivity import unresponsive_live_nodes
 from pgha.status.state import ClusterState
 from tests.unit.builders import (
     cluster,
+    down,
+    hung,
     idle_witness,
     primary,
     silent,
@@ -46,6 +51,23 @@ def test_an_unresponsive_primary_that_sends_heartbeats_is_not_reported_lost() ->
 
 def test_a_primary_is_reported_lost_if_a_majority_gets_no_heartbeats() -> None:
     assert refusal_message(PRIMARY_LOST) == "There is no primary. Nothing was done."
+
+
+def test_a_primary_that_failed_its_agents_check_too_is_named_with_its_error() -> None:
+    seen = cluster(hung("node-0"), standby("node-1"), witness("node-2"))
+    state = with_agents(seen, "node-0", node_0="node-1 node-2", node_1="node-0", node_2="node-0")
+    node = state.node("node-0")
+    report = replace(node.report, postgres=replace(node.postgres, error="timed out after 0.9 s"))
+    assert refusal_message(state.with_nodes(replace(node, report=report))) == (
+        "PostgreSQL on the primary, node-0, is running but did not respond: "
+        "timed out after 0.9 s. Nothing was done."
+    )
+
+
+def test_such_a_primary_is_probed_again_if_no_standby_could_replace_it() -> None:
+    seen = cluster(hung("node-0"), down("node-1"), witness("node-2"))
+    state = with_agents(seen, "node-0", node_0="node-1 node-2", node_1="node-0", node_2="node-0")
+    assert unresponsive_live_nodes(state) == ("node-0",)
 
 
 def test_a_responding_primary_is_found_even_if_the_others_time_out() -> None:
