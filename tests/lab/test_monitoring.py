@@ -191,7 +191,7 @@ def test_each_query_of_the_dashboard_returns_data(
 
 @pytest.fixture(scope="module")
 def outage(cluster: Production, watchers: Watchers, client: Outsider, browser: Browser) -> Outage:
-    """Kill and restart the primary's host, and run the command that the alert suggests."""
+    """Kill and restart the primary's host, and follow the advice from the alert on."""
     soon(lambda: len(watchers.query("up == 1")) == len(NODES), "Prometheus scrapes every node")
     before = len(watchers.messages())
 
@@ -210,7 +210,7 @@ def outage(cluster: Production, watchers: Watchers, client: Outsider, browser: B
 
         cluster.lab.heal()
         _, command, _, _, *flags = shlex.split(message.partition(" → ")[2])
-        cluster.inv(command, *flags)
+        cluster.follow_advice(cluster.inv(command, *flags, check=None))
         soon(lambda: "has recovered" in told()[-1], "ntfy has the good news")
     print(f"Through HAProxy writes stopped for {writing.written.gap_s:.1f} s")
     return Outage(told(), alerts, pages, writing.written)
