@@ -121,8 +121,11 @@ class Applications:
         subprocess.run((*pip, "--target", programs / "packages"), check=True, timeout=START_S)
 
     def _create_database(self, programs: Path) -> None:
+        # Another test file may have run the applications on this cluster before.
+        if DATABASE in self.cluster.inv("db.list").stdout.split():
+            self.cluster.inv("db.delete", DATABASE, "--yes")
         create = ("db.create", DATABASE, "--inside", "--write")
-        self.cluster.inv(*create, str(programs / "python.env"))
+        self.cluster.inv(*create, str(programs / "python.env"), "--new-password")
         # With TLS=required, node-postgres needs its own URL, and the CA certificate.
         node_env = shutil.copy(programs / "python.env", programs / "node.env")
         self.cluster.inv(*create, str(node_env), "--for", "node")
