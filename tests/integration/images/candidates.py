@@ -19,10 +19,10 @@ def _before_postgres(script):
     return f"RUN mkdir {_HOME}/real && cp {_HOME}/bin/postgres {_HOME}/real/ && {write}"
 
 
-def _once_it_streams(signal):
+def _once_it_streams(fault, before="true"):
     wait = "until grep -qsa 'walreceiver stream[i]ng' /proc/[0-9]*/cmdline; do sleep 0.05; done"
-    kill = f"kill -{signal} {_STARTUP_PROCESS}"
-    return _before_postgres(f"if {_ON_A_NODE}; then ({wait}; {kill}) > /dev/null 2>&1 & fi")
+    later = f"({wait}; {fault}) > /dev/null 2>&1 &"
+    return _before_postgres(f"if {_ON_A_NODE}; then {before}; {later} fi")
 
 
 SOUND = "RUN sed -i '/^Package: socat$/,/^$/s/^Version: .*/&+1/' /var/lib/dpkg/status"
@@ -35,7 +35,15 @@ CANNOT_RESTORE = _before_postgres(
 CANNOT_READ_DATA = _before_postgres(
     f'if {_ON_A_NODE}; then set -- "$@" -c shared_preload_libraries=missing; fi'
 )
-CRASHES_IN_REPLAY, HANGS_IN_REPLAY = _once_it_streams("SEGV"), _once_it_streams("STOP")
+CRASHES_IN_REPLAY = _once_it_streams(f"kill -SEGV {_STARTUP_PROCESS}")
+# SIGSTOP would not last, because the node resumes a stopped process.
+HANGS_IN_REPLAY = _once_it_streams(
+    """echo "recovery_min_apply_delay = '1d'" >> /tmp/$$.conf; kill -HUP $$""",
+    before=(
+        """echo "include '/etc/pgpool2/pgha/postgresql.conf'" > /tmp/$$.conf; """
+        'set -- "$@" -c config_file=/tmp/$$.conf'
+    ),
+)
 # PostgreSQL works, but no statement that uses English text search does.
 BREAKS_SEARCH = f"RUN rm /usr/share/postgresql/{VERSION}/tsearch_data/english.stop"
 SEARCH = "SELECT to_tsvector('english', 'the shop')"
