@@ -205,12 +205,18 @@ def test_a_lock_keeps_other_operators_out_but_not_its_holder(cluster, opened):
 
 
 @first_line
-def test_the_primary_reports_the_session_that_holds_the_oldest_transaction_id(cluster):
-    script = (
-        "BEGIN; SELECT 'pid=' || pg_backend_pid(), txid_current();\n\\! pgha-node probe\nROLLBACK;"
-    )
-    printed = inv(cluster, "psql", stdin=script).stdout
-    pid = re.search(r"pid=(\d+)", printed)[1]
+def test_the_primary_reports_the_session_that_holds_the_oldest_transaction_id(cluster, opened):
+    with opened.tunnel() as tunnel, connect_through_tunnel(tunnel.port) as session:
+        session.run("BEGIN")
+        [[pid, xid]] = session.run("SELECT pg_backend_pid(), txid_current()")
+        # Later commits make the ID old enough that the slots, which inherit it, are candidates too.
+        inv(cluster, "psql", stdin="SELECT txid_current();" * 5).check_returncode()
+        # A slot holds an older ID until its standby's next feedback, which takes up to a second.
+        held = "SELECT DISTINCT xmin::text FROM pg_replication_slots WHERE xmin IS NOT NULL"
+        wait_until(
+            lambda: session.run(held) == [[str(xid)]], timeout_s=60, what="the slots have its ID"
+        )
+        printed = inv(cluster, "psql", stdin="\\! pgha-node probe\n").stdout
     assert re.search(rf'"xid_holder": ?{{"kind": ?"session", ?"name": ?"{pid}"', printed)
 
 
