@@ -146,7 +146,11 @@ def test_it_goes_back_with_every_acknowledged_row(shop, fault):
 @completes("update --back")
 def test_the_update_is_undone_and_no_build_brings_its_packages_back(shop):
     updated = node_images(shop)
-    shop.inv("update", "--back")
+    # The latest update has gone back automatically, so this concerns the one before it.
+    asked = " ".join(shop.inv("update", "--back", check=3).stderr.split())
+    assert "this undoes the one before" in asked
+    assert node_images(shop) == updated
+    shop.inv("update", "--back", "--yes")
     assert node_images(shop).isdisjoint(updated)
     assert "was rejected on" in shop.inv("build", "--fresh", check=1).stderr
     assert "image" not in {each["code"] for each in shop.status()["problems"]}
