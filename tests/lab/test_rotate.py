@@ -5,6 +5,7 @@ import json
 import shlex
 import time
 from pathlib import Path
+from urllib.parse import parse_qsl, urlsplit
 
 from dotenv import dotenv_values
 
@@ -27,6 +28,10 @@ class Applications:
 
     def __init__(self, cluster):
         self.cluster, apps = cluster, f"{cluster.name}-apps"
+        # The alias of Pgpool-II has an address for each node, so its client needs a timeout to skip
+        # one that restarts. That timeout also limits its wait in the queue of a switchover.
+        printed = urlsplit(cluster.inv("dsn", "--for", "libpq", "--inside").stdout.strip())
+        limit = {"connect_timeout": dict(parse_qsl(printed.query))["connect_timeout"]}
         self.ways = {
             "through-a-gateway": (WEB, apps, {}),
             "through-a-pooler": (
@@ -35,7 +40,7 @@ class Applications:
                 {"host": cluster.client.topology.pooler_alias, "port": 6432},
             ),
             "beside-a-node": (NEAR, apps, {}),
-            "through-pgpool": (CLIENTS_HOST, f"{cluster.name}-frontend", {"connect_timeout": 2}),
+            "through-pgpool": (CLIENTS_HOST, f"{cluster.name}-frontend", limit),
         }
 
     def each(self):
