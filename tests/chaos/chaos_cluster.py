@@ -143,6 +143,10 @@ class ChaosCluster(RealCluster):
             scenario.judge(history)
         except BaseException as error:
             self.keep_evidence(watch.directory, str(error))
+            # The next reset of this cluster deletes its directory.
+            kept = self.directory.with_name("evidence") / run
+            shutil.copytree(watch.directory, kept)
+            error.add_note(f"{(kept / 'status.txt').read_text()}The evidence is in {kept}.")
             raise
 
     def keep_evidence(self, directory: Path, why: str) -> None:
