@@ -15,6 +15,7 @@ from tests.chaos.faults import Fault, Process
 from tests.chaos.watch import until
 from tests.client.engine import docker
 from tests.extent import SOAK, first_line, in_soak, soak
+from tests.integration.real_cluster import STATUS_PAUSE_S
 
 ORDERS = list(itertools.permutations(("primary", "standby", "witness")))
 RESTARTS = 50
@@ -191,7 +192,15 @@ def test_a_lagging_standby_takes_over_and_the_former_primary_alone_accepts_no_wr
         docker("start", cluster.container(s.primary))
         s.watch.nothing_is_acknowledged(for_s=5.0)
         assert cluster.role(s.primary) != "primary"
-        docker_in_parallel([("start", name) for name in others])
+        # If the witness came first, it could elect the former primary and give it the newer WAL.
+        docker("start", cluster.container(s.standby))
+        until(
+            lambda: cluster.role(s.standby) == "primary",
+            timeout_s=WRITES_RESUME_S,
+            what=f"{s.standby} is the primary again",
+            pause_s=STATUS_PAUSE_S,
+        )
+        docker("start", cluster.container(s.witness))
         s.writes_go_on(on=s.standby)
 
 
