@@ -112,7 +112,7 @@ class _Copied:
         else:
             cluster.inv("start")
         cluster.client.start()
-        first = cluster.topology.data_nodes[0].name
+        first = topology(cluster.settings).data_nodes[0].name
         if cluster.wait_for_verdict("healthy")["primary"] != first:
             print(f"{first} lost its role during the reset.\n{cluster.said()}")
         return cluster
