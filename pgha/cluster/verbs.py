@@ -87,12 +87,12 @@ class _Channel:
 
         Raises Unreachable.
         """
-        if self._session is None:
+        if (session := self._session) is None:
             try:
-                self._session, self._held_for = self._open(), ""
+                session = self._open()
             except Unreachable as error:
                 raise NoSession(error.message, details=error.details) from error
-        session = self._session
+            self._session, self._held_for = session, ""
         try:
             # A session's first response also has to wait for its program to start.
             self._hold(holding, max(limit_s, HOLD_S))
@@ -117,11 +117,12 @@ class _Channel:
         # A command's holds share their reason, and a session that is opening can miss a release.
         lease = self._lease() if reason else None
         wanted = reason + (lease.token if lease else "")
-        if self._session is not None and wanted != self._held_for:
+        session = self._session  # Another thread may close the channel, without its lock.
+        if session is not None and wanted != self._held_for:
             if lease:
-                self._session.ask(json.dumps(_as_request(lease)), timeout_s=limit_s)
+                session.ask(json.dumps(_as_request(lease)), timeout_s=limit_s)
             call = Hold(reason) if reason else Release()
-            self._session.ask(json.dumps(_as_request(call)), timeout_s=limit_s)
+            session.ask(json.dumps(_as_request(call)), timeout_s=limit_s)
             self._held_for = wanted
 
     def renew_lease(self, holding: Callable[[], str], wait_s: float) -> str | None:

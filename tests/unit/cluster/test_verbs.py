@@ -350,3 +350,21 @@ def test_the_firm_lease_is_the_last_to_arrive_although_a_session_starts_late():
         started.set()
         wait_until(lambda: arrived.count(False) >= 2, timeout_s=30, what="the late lease arrives")
         assert arrived[-1] is True
+
+
+def test_a_channel_that_another_thread_closes_during_a_hold_counts_as_broken() -> None:
+    class ClosedAfterOneAnswer:
+        is_closed = False
+
+        def ask(self, line: str, *, timeout_s: float) -> str:
+            if self.is_closed:
+                raise Unreachable("The session is closed.")
+            channel.close()
+            return '{"ok": true}'
+
+        def close(self) -> None:
+            self.is_closed = True
+
+    channel = _Channel(ClosedAfterOneAnswer, lambda: Lease("token"))
+    assert channel.renew_lease(lambda: "a test", 1.0) is None
+    assert not channel.is_open
