@@ -410,8 +410,8 @@ class Cluster:
 
         An unhealthy or unreachable cluster is reported in the result, and raises nothing.
 
-        patient: probe running nodes that timed out again for 5 s, and for another 10 s if nothing
-            can be decided without them.
+        patient: probe the nodes on live hosts that timed out again for 5 s, and for another 10 s if
+            nothing can be decided without them.
         """
         from pgha.cluster.procedures.diagnostics.status import status
 

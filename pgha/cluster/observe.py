@@ -101,6 +101,7 @@ def observe(
             shell=reach.shell(n.name),
             rights=known if isinstance(known := answers["rights", n.host], Rights) else Rights.ROOT,
             logging_in=is_delayed_by_login(n),
+            connected=reach.host(n.name).is_connected,
             pooler_differs=_has_other_pooler_image(n, answers["places", n.host]),
         )
         for n in wanted

@@ -167,15 +167,27 @@ def sends_heartbeats(state: ClusterState, name: str) -> bool:
 def unresponsive_live_nodes(state: ClusterState) -> tuple[str, ...]:
     """Return the nodes whose report is missing or incomplete, but that may still respond.
 
-    Their container is running, or other nodes receive their heartbeats, so their host is busy
-    rather than dead.
+    Their container is running, other nodes receive their heartbeats, or a connection to their host
+    is open, so their host is busy rather than dead.
     """
     heard = (
         n.name
         for n in state.nodes
         if n.reachability in NO_REPORT and sends_heartbeats(state, n.name)
     )
-    return tuple(dict.fromkeys((*slow_nodes(state), *heard, *_nodes_with_silent_pgpool(state))))
+    others = (*_nodes_on_slow_hosts(state), *_nodes_with_silent_pgpool(state))
+    return tuple(dict.fromkeys((*slow_nodes(state), *heard, *others)))
+
+
+def _nodes_on_slow_hosts(state: ClusterState) -> tuple[str, ...]:
+    """Return the nodes whose host is connected, but whose Docker engine timed out.
+
+    A stopped node sends no heartbeats, so the connection is the only sign that its host is up.
+    Returns none if a majority responds without a primary, because waiting would delay the failover.
+    """
+    if state.primary is None and len(state.answering) >= state.topology.majority:
+        return ()
+    return tuple(n.name for n in state.nodes if n.connected and n.reachability in TIMED_OUT)
 
 
 def busy_nodes(state: ClusterState) -> tuple[str, ...]:

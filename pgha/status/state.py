@@ -105,6 +105,7 @@ class NodeState:
         observation.
     exit: Docker's words on how and when a stopped container ended. Ignored in comparisons.
     pooler_differs: the node's PgBouncer container has another image than its main container.
+    connected: a connection to the host is open. Ignored in comparisons.
     """
 
     name: str
@@ -127,6 +128,7 @@ class NodeState:
     logging_in: bool = False
     exit: str = field(default="", compare=False)
     pooler_differs: bool = False
+    connected: bool = field(default=False, compare=False)
 
     @property
     def running(self) -> bool:

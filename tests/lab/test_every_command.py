@@ -32,6 +32,10 @@ from tests.integration.real_cluster import LIMIT_S, ROOT, environment
 from tests.lab.cluster import NODES, LabCluster, engine_of
 
 REPOSITORY = f"{SHARED}/every-command"
+FIRST_LISTING_HANGS = """#!/bin/sh
+[ "$1 $2 $3" = "container ls --all" ] && mkdir /tmp/listed 2> /dev/null && sleep 10
+exec /usr/bin/docker "$@"
+"""
 
 
 @contextlib.contextmanager
@@ -99,6 +103,24 @@ def test_the_lock_of_a_colleague_who_needs_sudo_is_respected(project):
     finally:
         on("systemctl", "stop", "colleague")
         on("userdel", "colleague")
+
+
+def test_recovery_asks_again_if_docker_is_slow_on_the_host_of_a_stopped_node(project):
+    cluster = project.cluster.reset_to_healthy()
+    on, wrapper = partial(cluster.lab.on, "node-1"), "/usr/local/bin/docker"
+
+    def is_heard():
+        return any("node-1" in each["agent"]["hears"] for each in cluster.status()["nodes"])
+
+    cluster.kill("node-1")
+    wait_until(lambda: not is_heard(), timeout_s=60, what="node-1's heartbeats are missed")
+    on("install", "/dev/stdin", wrapper, stdin=FIRST_LISTING_HANGS)
+    try:
+        project.sh("pgha recovery --node node-1")
+        on("test", "-d", "/tmp/listed")
+    finally:
+        on("rm", "-rf", wrapper, "/tmp/listed")
+    cluster.wait_for_verdict("healthy")
 
 
 @completes("reboot --cancel")

@@ -66,6 +66,24 @@ def test_a_host_on_which_the_login_is_under_way_is_busy_and_not_lost():
 
 
 @pytest.mark.parametrize(
+    ("others", "connected", "is_asked_again"),
+    [
+        ((primary("node-1"), witness("node-2")), True, True),
+        ((primary("node-1"), witness("node-2")), False, False),
+        ((builders.stopped("node-1"), witness("node-2")), True, True),
+        ((standby("node-1"), witness("node-2")), True, False),
+    ],
+    ids=["with a primary", "dead host", "no majority", "a failover is due"],
+)
+def test_a_connected_host_that_timed_out_is_asked_again(others, connected, is_asked_again):
+    state = cluster(unknown("node-0"), *others, of=builders.two_and_a_witness())
+    slow = replace(state.node("node-0"), host="db1", late=True, connected=connected)
+    state = state.with_nodes(slow)
+    assert ("node-0" in connectivity.unresponsive_live_nodes(state)) is is_asked_again
+    assert "node-0" not in connectivity.busy_nodes(state)
+
+
+@pytest.mark.parametrize(
     ("rights", "shell", "line", "typed"),
     [
         (Rights.ROOT, "ssh db1", "dmesg", "ssh db1 dmesg"),
