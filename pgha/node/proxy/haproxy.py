@@ -65,6 +65,9 @@ def _ask_once(path: Path, command: str) -> str:
         session.settimeout(REPLY_S)
         session.connect(str(path))
         session.sendall(f"{command}\n".encode())
+        # If the input ends just as the master rejects a command for a worker that has exited, the
+        # master never closes the connection. So wait until the reply begins.
+        session.recv(1, socket.MSG_PEEK)
         session.shutdown(socket.SHUT_WR)
         return session.makefile().read()
 

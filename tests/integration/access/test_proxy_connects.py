@@ -98,10 +98,9 @@ print(sum(client.recv(1) == b"" for client, _ in pairs))
 """
 
 
-# An old worker's sessions are closed in parts, between which the routes can change.
 @first_line
-@pytest.mark.parametrize(("worker", "rounds"), [("current", "1"), ("reloaded", "4")])
-def test_thousands_of_sessions_are_closed(worker, rounds):
+@pytest.mark.parametrize("worker", ["current", "reloaded"])
+def test_thousands_of_sessions_are_closed(worker):
     container = (
         "run",
         "--rm",
@@ -110,8 +109,41 @@ def test_thousands_of_sessions_are_closed(worker, rounds):
         "--ulimit=nofile=16384",
         "--entrypoint=python3",
     )
-    said = docker(*container, IMAGE, "-c", CROWD, worker)
-    assert said.split()[-2:] == [rounds, "2500"]
+    rounds, closed = map(int, docker(*container, IMAGE, "-c", CROWD, worker).split()[-2:])
+    assert closed == 2500
+    # An old worker's sessions are closed in parts, between which the routes can change. HAProxy
+    # closes them asynchronously, so further rounds may list some again.
+    assert rounds == 1 if worker == "current" else rounds >= 4
+
+
+# The worker from before a reload loses its last client between two requests. Whether the master
+# ends its reply about that worker depends on a race, so the request is repeated.
+EXITS = """
+import re, socket, sys
+listener = socket.create_server(("127.0.0.1", 2))
+sys.path.append("/usr/lib/pgha")
+from pgha.node.proxy.haproxy import _MASTER, HAProxy
+from pgha.protocol.proxy import ProxyConfig
+haproxy, config = HAProxy(), ProxyConfig("listen primary\\n bind :1\\n server node 127.0.0.1:2")
+assert haproxy.load(config, "") == ""
+old = re.search("Pid: (.+)", haproxy._ask(haproxy._worker, "show info"))[1]
+client, server = socket.create_connection(("127.0.0.1", 1), 30), listener.accept()[0]
+server.send(b"x"), client.recv(1)
+assert haproxy.load(config, "") == ""
+haproxy.ping()
+def closes(*_):
+    client.close(), server.close()
+    while re.search(f"(?m)^{old} ", haproxy._ask(_MASTER, "show proc")): pass
+    return True
+while haproxy.close_sessions(closes): pass
+print(client.fileno() == -1 and not any(haproxy._sessions(f"@!{old}") for _ in range(1000)))
+"""
+
+
+@first_line
+def test_an_old_worker_that_exits_between_requests_does_not_block_the_proxy():
+    container = ("run", "--rm", "--init", "--net=none", "--entrypoint=timeout")
+    assert docker(*container, IMAGE, "90", "python3", "-c", EXITS).split()[-1] == "True"
 
 
 # A listener with a full queue drops every SYN, so HAProxy's session with it is still connecting.
