@@ -71,6 +71,21 @@ def test_pgpool_starts_after_a_cut_between_the_two_files_of_its_pcp_password(pow
     assert {file.read_text() for file in files} == {right}
 
 
+@pytest.mark.parametrize("role", ["standby", "primary"])
+def test_all_nodes_stream_after_a_cut_when_one_had_the_new_replication_password(powered, role):
+    name = next(each["name"] for each in powered.status()["nodes"] if each["role"] == role)
+    folder = Path(powered.topology.node(name).volumes.etc_pgpool, "pgha")
+    with powered.without_power():
+        (folder / "passwords-begun").write_text("yes\n")
+        (folder / "pgpass").write_text(f"*:*:*:{powered.settings.replication_user}:new\n")
+    powered.wait_for_verdict("healthy")
+    powered.inv("passwords", "--yes")
+    folders = [Path(node.volumes.etc_pgpool, "pgha") for node in powered.topology.nodes]
+    right = f":{powered.settings.replication_password.reveal()}\n"
+    assert all((each / "pgpass").read_text().endswith(right) for each in folders)
+    assert not any((each / "passwords-begun").exists() for each in folders)
+
+
 def test_the_clusters_own_secrets_are_rotated(powered):
     old = powered.settings.postgres_password.reveal()
     for at in ("HUP sshd", "write_lines", "role="):

@@ -1,4 +1,4 @@
-"""Transfers the cluster's internal passwords to a node that was down while they changed.
+"""Transfers the cluster's internal passwords to a node that has missed their change.
 
 The passwords are encrypted with the cluster's key, and the whole response is signed (`wal_client`).
 """
@@ -32,18 +32,31 @@ def _run_openssl(text: str, key: bytes, *more: str) -> str:
 
 def encode_files(key: bytes) -> bytes:
     """Return this node's password files, encrypted, as one line of JSON."""
-    texts = {path: Path(path).read_text() for path in FILES}
-    return json.dumps({"sealed": _run_openssl(json.dumps(texts), key)}).encode() + b"\n"
+    sealed = _run_openssl(json.dumps(_read_files()), key)
+    return json.dumps({"sealed": sealed, "begun": paths.PASSWORDS_BEGUN.exists()}).encode() + b"\n"
 
 
-def write_files(line: bytes, key: bytes) -> None:
+def _read_files() -> dict[str, str]:
+    return {path: Path(path).read_text() for path in FILES}
+
+
+def write_files(line: bytes, key: bytes, *, only_if_begun: bool = False) -> None:
     """Write the password files from another node's response.
+
+    only_if_begun: do so only if a change is unfinished on either node, so that a damaged file does
+        not spread. The change then counts as unfinished on this node too.
 
     The response of an older release has a different format, and is ignored.
     """
     document = json.loads(line)
     if not isinstance(document, dict):
         return
+    if only_if_begun and not (document.get("begun") or paths.PASSWORDS_BEGUN.exists()):
+        return
     texts = json.loads(_run_openssl(str(document["sealed"]), key, "-d"))
+    if only_if_begun:
+        if texts == _read_files():
+            return
+        write_durably(paths.PASSWORDS_BEGUN, b"yes\n", mode=0o600)
     for path in FILES:
         write_durably(Path(path), str(texts[path]).encode(), mode=0o600)

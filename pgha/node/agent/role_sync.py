@@ -50,22 +50,28 @@ class RoleSync:
                     self._log(f"copied Pgpool-II's roles from {other}")
                 self._asked[other] = seen
 
-    def _copy_internal_passwords(self, other: str) -> None:
+    def _copy_internal_passwords(self, other: str, *, only_if_begun: bool = False) -> None:
         key = wal_client.key()
         with wal_client.ask(self._node, other, wants="own passwords", secret=key) as coming:
             line = coming.stream.readline()
             coming.verify()
-        internal_passwords.write_files(line, key)
+        internal_passwords.write_files(line, key, only_if_begun=only_if_begun)
 
     def _copy_roles_from(self, other: str, is_primary: bool) -> bool:
         with wal_client.ask(self._node, other, wants=ROLES_AND_KEY_ID) as coming:
             line = coming.stream.readline()
             coming.verify()
         number, text, *key_id = json.loads(line)
-        if int(number) > pgpool_roles.read_versioned()[0]:
+        own_number = pgpool_roles.read_versioned()[0]
+        if int(number) > own_number:
             # The cluster's internal passwords may have changed too. Copy them first, because the
             # new version number marks everything as up to date.
             self._copy_internal_passwords(other)
+        elif is_primary and key_id and int(number) == own_number:
+            # An interrupted change may have reached only some nodes' files, and the primary gives
+            # the replication role the password from its own. An older image sends no key ID, and
+            # does not tell whether a change has begun.
+            self._copy_internal_passwords(other, only_if_begun=True)
         # Clusters of older releases may have different roles with the same version number. The
         # primary's roles win then.
         return pgpool_roles.adopt_if_newer(int(number), str(text), *key_id, rather=is_primary)
