@@ -151,7 +151,7 @@ def cluster_passwords(
     The files are written first: a follower that connects before the primary has the new password
     tries again. A run that is interrupted in between leaves a marker, and the same command finishes
     it. Until then, any node that becomes the primary gives the role the password from its own file,
-    and the other nodes copy its files.
+    and a node whose password it rejects copies its files.
     """
     wanted, own = own_passwords.passwords_of(settings), own_passwords.roles_of(settings)
     roles = [(role, wanted[variable]) for variable, role in own.items() if variable in variables]

@@ -276,6 +276,8 @@ class Agent:
         self._pooler.set_primary(primary, beats)
         self._observer.peers.update(beats)
         self._role_sync.beats = beats
+        follows = local.server in (ServerState.STANDBY, ServerState.RECEIVING)
+        self._role_sync.lacks_stream = not (local.stopped or (follows and local.receiving_wal))
 
     def _publish_timings(self) -> None:
         timings = Timings(self._disk.typical_write_s(), *self._login_check.commits.typical_waits())

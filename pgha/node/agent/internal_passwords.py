@@ -32,31 +32,21 @@ def _run_openssl(text: str, key: bytes, *more: str) -> str:
 
 def encode_files(key: bytes) -> bytes:
     """Return this node's password files, encrypted, as one line of JSON."""
-    sealed = _run_openssl(json.dumps(_read_files()), key)
-    return json.dumps({"sealed": sealed, "begun": paths.PASSWORDS_BEGUN.exists()}).encode() + b"\n"
+    texts = {path: Path(path).read_text() for path in FILES}
+    return json.dumps({"sealed": _run_openssl(json.dumps(texts), key)}).encode() + b"\n"
 
 
-def _read_files() -> dict[str, str]:
-    return {path: Path(path).read_text() for path in FILES}
-
-
-def write_files(line: bytes, key: bytes, *, only_if_begun: bool = False) -> None:
-    """Write the password files from another node's response.
-
-    only_if_begun: do so only if a change is unfinished on either node, so that a damaged file does
-        not spread. The change then counts as unfinished on this node too.
+def write_files(line: bytes, key: bytes) -> bool:
+    """Write the password files from another node's response, and tell whether any differed.
 
     The response of an older release has a different format, and is ignored.
     """
     document = json.loads(line)
     if not isinstance(document, dict):
-        return
-    if only_if_begun and not (document.get("begun") or paths.PASSWORDS_BEGUN.exists()):
-        return
+        return False
     texts = json.loads(_run_openssl(str(document["sealed"]), key, "-d"))
-    if only_if_begun:
-        if texts == _read_files():
-            return
-        write_durably(paths.PASSWORDS_BEGUN, b"yes\n", mode=0o600)
-    for path in FILES:
-        write_durably(Path(path), str(texts[path]).encode(), mode=0o600)
+    wanted = {Path(path): str(texts[path]).encode() for path in FILES}
+    other = [file for file in wanted if not file.exists() or file.read_bytes() != wanted[file]]
+    for file in other:
+        write_durably(file, wanted[file], mode=0o600)
+    return bool(other)

@@ -1,4 +1,4 @@
-"""Copies Pgpool-II's roles from other agents if they changed while this node was down."""
+"""Copies Pgpool-II's roles and the internal passwords if this node has missed their change."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from pgha.node.agent import internal_passwords
 from pgha.node.election.messages import Beat
 from pgha.node.errors import VerbError
 from pgha.node.pgpool import passwords as pgpool_roles
-from pgha.node.postgres.transfer import wal_client
+from pgha.node.postgres import sql
+from pgha.node.postgres.transfer import upstream, wal_client
 from pgha.node.state import Node
 from pgha.protocol import paths
 
@@ -30,12 +31,14 @@ class RoleSync:
     """Asks the other nodes in turn for newer roles, unless neither side has changed since.
 
     beats: the live nodes' heartbeats, which the agent keeps current.
+    lacks_stream: this node is in service but does not stream, which the agent keeps current too.
     """
 
     def __init__(self, node: Node, log: Callable[[str], None]) -> None:
         self._node, self._log = node, log
         self._others, self._asked = itertools.cycle(node.others), dict[str, object]()
         self.beats: Mapping[str, Beat] = {}
+        self.lacks_stream = False
 
     def run_once(self) -> None:
         other = next((member.name for member in self._others), "")
@@ -49,29 +52,36 @@ class RoleSync:
                 if self._copy_roles_from(other, beat.leads):
                     self._log(f"copied Pgpool-II's roles from {other}")
                 self._asked[other] = seen
+        # An interrupted change may have reached only some nodes' files, with no new version of the
+        # roles. A node that becomes the primary gives the role the password from its own file.
+        if beat.serving and self.lacks_stream and self._rejects_password(other):
+            with contextlib.suppress(VerbError, OSError, ValueError):  # The next turn tries again.
+                if self._copy_internal_passwords(other):
+                    self._log(f"copied the internal passwords from {other}")
 
-    def _copy_internal_passwords(self, other: str, *, only_if_begun: bool = False) -> None:
+    def _rejects_password(self, primary: str) -> bool:
+        try:
+            sql.ask(upstream.database_connection(self._node, primary), "")
+        except sql.SqlFailed as error:
+            return "password authentication failed" in error.done.stderr
+        return False
+
+    def _copy_internal_passwords(self, other: str) -> bool:
         key = wal_client.key()
         with wal_client.ask(self._node, other, wants="own passwords", secret=key) as coming:
             line = coming.stream.readline()
             coming.verify()
-        internal_passwords.write_files(line, key, only_if_begun=only_if_begun)
+        return internal_passwords.write_files(line, key)
 
     def _copy_roles_from(self, other: str, is_primary: bool) -> bool:
         with wal_client.ask(self._node, other, wants=ROLES_AND_KEY_ID) as coming:
             line = coming.stream.readline()
             coming.verify()
         number, text, *key_id = json.loads(line)
-        own_number = pgpool_roles.read_versioned()[0]
-        if int(number) > own_number:
+        if int(number) > pgpool_roles.read_versioned()[0]:
             # The cluster's internal passwords may have changed too. Copy them first, because the
             # new version number marks everything as up to date.
             self._copy_internal_passwords(other)
-        elif is_primary and key_id and int(number) == own_number:
-            # An interrupted change may have reached only some nodes' files, and the primary gives
-            # the replication role the password from its own. An older image sends no key ID, and
-            # does not tell whether a change has begun.
-            self._copy_internal_passwords(other, only_if_begun=True)
         # Clusters of older releases may have different roles with the same version number. The
         # primary's roles win then.
         return pgpool_roles.adopt_if_newer(int(number), str(text), *key_id, rather=is_primary)
