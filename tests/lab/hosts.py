@@ -104,7 +104,15 @@ class Hosts:
     def sudo_required(self, host: str, password: str) -> Iterator[None]:
         """Let a host's user use Docker only through sudo, which asks for this password."""
         on = self.lab.on
-        on(host, "chpasswd", stdin=f"ops:{password}\n")
+        # sudo checks the password twice for each Docker command. With the default hash, that takes
+        # seconds on hosts that share two busy cores, and so the host appears to be unreachable.
+        on(
+            host,
+            "chpasswd",
+            "--crypt-method=SHA512",
+            "--sha-rounds=1000",
+            stdin=f"ops:{password}\n",
+        )
         on(host, "gpasswd", "-d", "ops", "docker")
         on(host, "sed", "-i", "s/NOPASSWD: //", "/etc/sudoers.d/ops")
         try:
