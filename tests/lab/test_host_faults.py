@@ -18,8 +18,8 @@ from tests.lab import host_faults
 from tests.lab.host_faults import HostFault
 from tests.lab.production import Production
 
-# `status` has a timeout of 3 s, plus the time to start the process.
-STATUS_S = 5.0
+# A Swarm manager without a quorum waits for a leader before it answers these commands.
+NEEDS_QUORUM = re.compile(r"docker (?:info|network|node|service|swarm)\b")
 
 
 def test_host_loss_ends_only_open_transactions_and_that_hosts_pooler_sessions(
@@ -140,9 +140,10 @@ def test_without_two_of_three_hosts_nothing_is_acknowledged_and_status_does_not_
         gone = (host_faults.kill(production.lab, name) for name in (s.standby, s.witness))
         with all_of(*gone):
             s.watch.nothing_is_acknowledged(for_s=5.0)
-            begun = time.monotonic()
+            trace = production.inv("status", check=None, environ={"DEBUG": "1"}).stderr
+            assert "docker version" in trace  # The proxies' hosts were read too.
+            assert not NEEDS_QUORUM.findall(trace)
             seen = production.inv("status", "--json", check=None).json
-            assert time.monotonic() - begun < STATUS_S
             assert {n["name"] for n in seen["nodes"] if n["container"] == "running"} == {s.primary}
         s.writes_go_on()
 
