@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -215,6 +215,9 @@ class Shipping:
                 state, faults=store.read_faults(state.stanza).union(others)
             )
         wanted = self._compare_with_repository(state, here)
+        if ships and (wanted.last or "") > self._progress.segment:
+            lost = (Segment(state.stanza, name) for name in wanted.gaps if name not in here)
+            self.stanza_state = state = _with_recorded_gaps(state, lost)
         if ships:
             self._record_progress(state, wanted.last, here, alive)
         if ships and not self._has_description:
@@ -337,6 +340,16 @@ class Shipping:
         if place is None or begin is None or not last:
             return None
         return place.legs, begin, lineage.segment_start_lsn(last) + SEGMENT_BYTES
+
+
+def _with_recorded_gaps(state: StanzaState, gaps: Iterable[Segment]) -> StanzaState:
+    """Add missing segments to the fault list, because later checks begin after them."""
+    if not (new := set(gaps) - state.faults):
+        return state
+    there = Store()  # Another node may have uploaded some since the cached listing.
+    missing = {segment for segment in new if not there.has(segment, whole=True)}
+    store.update_faults(state.stanza, missing, ())
+    return replace(state, faults=state.faults | missing)
 
 
 def _lowered_retention(record: RetentionRecord | None) -> LoweredRetention | None:

@@ -70,6 +70,30 @@ def test_unfilled_wal_gap_after_the_only_backup_leaves_no_restorable_range(there
     assert (told.gaps, told.restores_from) == (1, None)
 
 
+def upload_after_an_outage(there: Storage) -> Shipping:
+    """Upload from a node that has discarded segment 2 while the repository was unreachable."""
+    there.has(1)
+    store.write_upload_progress(STANZA, UploadProgress(segment(1).name, 3000.0, 3000.0))
+    there.node_has(3)
+    return upload_all(there)
+
+
+def test_a_gap_is_still_reported_after_later_uploads_and_by_a_new_worker(there) -> None:
+    shipping = upload_after_an_outage(there)
+    there.node_has(4)
+    shipping.run_once(ships=True)
+    for told in (shipping.status, upload_all(there).status):
+        assert (told.gaps, told.restores_from) == (1, None)
+
+
+def test_a_gap_is_no_longer_reported_once_another_node_has_filled_it(there) -> None:
+    upload_after_an_outage(there)
+    there.node_has(2)
+    Shipping(there.node).run_once(ships=False)
+    told = upload_all(there).status
+    assert (told.gaps, told.restores_from, store.read_faults(STANZA)) == (0, 2001, frozenset())
+
+
 @pytest.mark.parametrize(("system", "stanza"), [(SYSTEM, "db"), (SYSTEM + 1, None)])
 def test_a_stanza_of_format_version_2_gets_only_the_wal_of_its_own_data(
     there, monkeypatch, system, stanza
