@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from pgha.images.inputs import image_name
+from pgha.protocol import paths
 from tests.chaos.power import PoweredCluster
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
@@ -82,6 +83,19 @@ def test_all_nodes_stream_after_a_cut_when_one_had_the_new_replication_password(
     powered.inv("passwords", "--yes")
     right = f":{powered.settings.replication_password.reveal()}\n"
     assert all((each / "pgpass").read_text().endswith(right) for each in folders.values())
+
+
+def test_a_primary_that_has_missed_a_password_change_does_not_undo_it(powered):
+    folders = {n.name: Path(n.volumes.etc_pgpool, "pgha") for n in powered.topology.nodes}
+    primary = next(each["name"] for each in powered.status()["nodes"] if each["role"] == "primary")
+    right = (folders[primary] / "pgpass").read_text()
+    with powered.without_power():
+        (folders[primary] / "pgpass").write_text(f"*:*:*:{powered.settings.replication_user}:old\n")
+        for name in folders.keys() - {primary}:
+            version = folders[name] / paths.PGPOOL_ROLES_SERIAL.name
+            version.write_text(f"{int(version.read_text()) + 1}\n")
+    powered.wait_for_verdict("healthy")
+    assert {(each / "pgpass").read_text() for each in folders.values()} == {right}
 
 
 def test_the_clusters_own_secrets_are_rotated(powered):

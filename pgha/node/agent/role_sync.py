@@ -55,8 +55,11 @@ class RoleSync:
         # An interrupted change may have reached only some nodes' files, with no new version of the
         # roles. A node that becomes the primary gives the role the password from its own file.
         if beat.serving and self.lacks_stream and self._rejects_password(other):
-            with contextlib.suppress(VerbError, OSError, ValueError):  # The next turn tries again.
-                if self._copy_internal_passwords(other):
+            # The next turn tries again.
+            with contextlib.suppress(VerbError, OSError, ValueError, TypeError):
+                # A primary that has missed a whole change copies this node's files instead.
+                is_outdated = self._read_roles(other)[0] < pgpool_roles.read_versioned()[0]
+                if not is_outdated and self._copy_internal_passwords(other):
                     self._log(f"copied the internal passwords from {other}")
 
     def _rejects_password(self, primary: str) -> bool:
@@ -73,15 +76,20 @@ class RoleSync:
             coming.verify()
         return internal_passwords.write_files(line, key)
 
-    def _copy_roles_from(self, other: str, is_primary: bool) -> bool:
+    def _read_roles(self, other: str) -> tuple[int, str, str]:
+        """Return the version and text of a node's roles, and their key's ID if it tells that."""
         with wal_client.ask(self._node, other, wants=ROLES_AND_KEY_ID) as coming:
             line = coming.stream.readline()
             coming.verify()
         number, text, *key_id = json.loads(line)
-        if int(number) > pgpool_roles.read_versioned()[0]:
+        return int(number), str(text), str(key_id[0]) if key_id else ""
+
+    def _copy_roles_from(self, other: str, is_primary: bool) -> bool:
+        number, text, key_id = self._read_roles(other)
+        if number > pgpool_roles.read_versioned()[0]:
             # The cluster's internal passwords may have changed too. Copy them first, because the
             # new version number marks everything as up to date.
             self._copy_internal_passwords(other)
         # Clusters of older releases may have different roles with the same version number. The
         # primary's roles win then.
-        return pgpool_roles.adopt_if_newer(int(number), str(text), *key_id, rather=is_primary)
+        return pgpool_roles.adopt_if_newer(number, text, key_id, rather=is_primary)
