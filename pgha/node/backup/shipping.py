@@ -208,7 +208,9 @@ class Shipping:
             name for name in (*wanted.gaps, *(wanted.waiting if uploads else ())) if name in here
         ]
         self._push(state, [here[name] for name in due[: upload.BATCH_SIZE]])
-        if mendable := [f for f in state.faults if f.stanza == state.stanza and f.name in here]:
+        # A repair takes one segment at a time, so it leaves out those of the next batches.
+        at_hand = here.keys() - due[upload.BATCH_SIZE :]
+        if mendable := [f for f in state.faults if f.stanza == state.stanza and f.name in at_hand]:
             audit.verify_segments(self._node, state.stanza, mendable)
             others = (fault for fault in state.faults if fault.stanza != state.stanza)
             self.stanza_state = state = replace(
@@ -216,8 +218,9 @@ class Shipping:
             )
         wanted = self._compare_with_repository(state, here)
         if ships and (wanted.last or "") > self._progress.segment:
-            lost = (Segment(state.stanza, name) for name in wanted.gaps if name not in here)
-            self.stanza_state = state = _with_recorded_gaps(state, lost)
+            # This includes segments that this node has: it may lose them before their upload.
+            skipped = (Segment(state.stanza, name) for name in wanted.gaps)
+            self.stanza_state = state = _with_recorded_gaps(state, skipped)
         if ships:
             self._record_progress(state, wanted.last, here, alive)
         if ships and not self._has_description:

@@ -94,6 +94,33 @@ def test_a_gap_is_no_longer_reported_once_another_node_has_filled_it(there) -> N
     assert (told.gaps, told.restores_from, store.read_faults(STANZA)) == (0, 2001, frozenset())
 
 
+def test_a_segment_that_is_discarded_during_its_upload_stays_a_gap(there, monkeypatch) -> None:
+    def push(stanza, file) -> None:
+        if file.name == segment(2).name:
+            file.unlink()
+            raise Failed("repository", "unable to open missing file")
+        there.push(stanza, file)
+
+    monkeypatch.setattr(repository, "push", push)
+    there.node_has(2)
+    upload_after_an_outage(there)
+    told = upload_all(there).status
+    assert (told.gaps, told.restores_from) == (1, None)
+
+
+def test_a_long_recorded_gap_is_filled_in_batches_from_its_oldest_segment(there) -> None:
+    gap = range(2, 2 * upload.BATCH_SIZE + 10)
+    there.has(1, gap.stop)
+    store.update_faults(STANZA, map(segment, gap), ())
+    there.node_has(*gap, gap.stop)
+    shipping = Shipping(there.node)
+    shipping.run_once(ships=True)
+    assert store.read_faults(STANZA) == set(map(segment, gap[upload.BATCH_SIZE :]))
+    shipping.ship_all()
+    assert (shipping.status.gaps, store.read_faults(STANZA)) == (0, frozenset())
+    assert there.did == ["push"] * len(gap)
+
+
 @pytest.mark.parametrize(("system", "stanza"), [(SYSTEM, "db"), (SYSTEM + 1, None)])
 def test_a_stanza_of_format_version_2_gets_only_the_wal_of_its_own_data(
     there, monkeypatch, system, stanza
