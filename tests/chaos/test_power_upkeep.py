@@ -8,9 +8,11 @@ import pytest
 from pgha.images.inputs import image_name
 from pgha.protocol import paths
 from tests.chaos.power import PoweredCluster
+from tests.chaos.watch import until
 from tests.client.engine import docker
 from tests.integration.image import IMAGE, PREFIX
 from tests.integration.images import candidates
+from tests.integration.real_cluster import VERDICT_WAIT_S
 from tests.integration.security.leaked_secrets import reload_env_file
 
 
@@ -94,8 +96,13 @@ def test_a_primary_that_has_missed_a_password_change_does_not_undo_it(powered):
         for name in folders.keys() - {primary}:
             version = folders[name] / paths.PGPOOL_ROLES_SERIAL.name
             version.write_text(f"{int(version.read_text()) + 1}\n")
+    until(
+        lambda: {(each / "pgpass").read_text() for each in folders.values()} == {right},
+        timeout_s=VERDICT_WAIT_S,
+        what="all nodes have the new password",
+    )
     powered.wait_for_verdict("healthy")
-    assert {(each / "pgpass").read_text() for each in folders.values()} == {right}
+    assert not problem_codes(powered) & {"cluster-role", "other-password"}
 
 
 def test_the_clusters_own_secrets_are_rotated(powered):

@@ -275,7 +275,7 @@ class Agent:
         )
         self._pooler.set_primary(primary, beats)
         self._observer.peers.update(beats)
-        self._role_sync.beats = beats
+        self._role_sync.beats, self._role_sync.is_primary = beats, primary == self._node.node
         follows = local.server in (ServerState.STANDBY, ServerState.RECEIVING)
         self._role_sync.lacks_stream = not (local.stopped or (follows and local.receiving_wal))
 

@@ -14,6 +14,7 @@ from pgha.node.pgpool import passwords as pgpool_roles
 from pgha.node.postgres import sql
 from pgha.node.postgres.transfer import upstream, wal_client
 from pgha.node.state import Node
+from pgha.node.verbs import verbs
 from pgha.protocol import paths
 
 # An older image answers this request as it answers `roles`.
@@ -32,15 +33,25 @@ class RoleSync:
 
     beats: the live nodes' heartbeats, which the agent keeps current.
     lacks_stream: this node is in service but does not stream, which the agent keeps current too.
+    is_primary: this node accepts writes; likewise.
     """
 
     def __init__(self, node: Node, log: Callable[[str], None]) -> None:
         self._node, self._log = node, log
         self._others, self._asked = itertools.cycle(node.others), dict[str, object]()
         self.beats: Mapping[str, Beat] = {}
-        self.lacks_stream = False
+        self.lacks_stream = self.is_primary = self._role_may_be_outdated = False
 
     def run_once(self) -> None:
+        self._ask_next_node()
+        # A new primary gives the replication role the password from the file that it has by then.
+        if self._role_may_be_outdated and self.is_primary:
+            values = {"by": "agent", "why": "this node has copied the internal passwords"}
+            self._role_may_be_outdated = verbs.run("put_right", values, report=False)[0] != 0
+        elif not self.lacks_stream:
+            self._role_may_be_outdated = False
+
+    def _ask_next_node(self) -> None:
         other = next((member.name for member in self._others), "")
         if (beat := self.beats.get(other)) is None or paths.INITIALISING.exists():
             return
@@ -74,7 +85,9 @@ class RoleSync:
         with wal_client.ask(self._node, other, wants="own passwords", secret=key) as coming:
             line = coming.stream.readline()
             coming.verify()
-        return internal_passwords.write_files(line, key)
+        changed = internal_passwords.write_files(line, key)
+        self._role_may_be_outdated |= changed
+        return changed
 
     def _read_roles(self, other: str) -> tuple[int, str, str]:
         """Return the version and text of a node's roles, and their key's ID if it tells that."""
