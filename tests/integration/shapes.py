@@ -19,9 +19,15 @@ import pytest
 from pgha.commands import docker as docker_commands
 from pgha.provision.container import CLUSTER_LABEL, Provision
 from pgha.settings.topology import Node, topology
+from pgha.waiting import wait_until
 from tests.client.client import Client, docker
 from tests.integration.image import IMAGE
-from tests.integration.real_cluster import CLUSTERS_WITH_FAILED_COMMANDS, NO_AUTOMATION, RealCluster
+from tests.integration.real_cluster import (
+    CLUSTERS_WITH_FAILED_COMMANDS,
+    NO_AUTOMATION,
+    VERDICT_WAIT_S,
+    RealCluster,
+)
 
 # With ONE_NODE and NO_AUTOMATION, these are the shapes that many files share.
 AUTOMATIC = dict[str, str]()
@@ -120,11 +126,20 @@ class _Copied:
     def _start_nodes(self) -> None:
         """Run only the Docker commands of `start`, whose checks would double the time.
 
-        The primary starts first. If it were a few seconds late, the others would elect a new one.
+        A running standby is elected if the primary takes a few seconds to start. So the standbys
+        start only when the primary serves, provided that it has a majority without them.
         """
         settings = self.cluster.settings
         provision = Provision(settings, topology(settings), IMAGE)
         nodes, primary = provision.topology.nodes, provision.topology.data_nodes[0]
+
+        standbys = provision.topology.data_nodes[1:]
+        late = standbys if settings.auto_failover and 2 * len(standbys) < len(nodes) else ()
+
+        def serves() -> bool:
+            words = ("docker", "logs", primary.container)
+            log = subprocess.run(words, capture_output=True, text=True, check=True)
+            return f"opened: {primary.name} accepts writes" in log.stdout + log.stderr
 
         def create(node: Node) -> None:
             for command in provision.container(node):
@@ -138,4 +153,7 @@ class _Copied:
         with ThreadPoolExecutor() as pool:
             list(pool.map(create, nodes))
             docker("start", primary.container)
-            list(pool.map(start, nodes))
+            list(pool.map(start, (node for node in nodes if node not in late)))
+            if late:
+                wait_until(serves, timeout_s=VERDICT_WAIT_S, what="the primary serves", pause_s=0.3)
+                list(pool.map(start, late))
