@@ -70,12 +70,6 @@ MISTAKES = {
         f"echo 'num_init_children = -4' >> {paths.PGPOOL_CONF}; pkill -KILL pgpool",
         "num_init_children",
     ),
-    "the standby's password file has a typo": Mistake(
-        "node-1",
-        f"sed -i 's/$/x/' {paths.PGPASS}; {RECONNECT}",
-        "password authentication failed",
-        undo=f"sed -i 's/x$//' {paths.PGPASS}",
-    ),
     "the standby's WAL is read-only": Mistake(
         "node-1",
         f"chmod a-w {DATA}/pg_wal/0000*; {RECONNECT}",
@@ -143,6 +137,19 @@ def test_status_quotes_the_error_and_its_advice_leads_out_or_asks_for_a_person(c
     print("typed:", typed)
     assert cluster.status()["primary"] == "node-0"
     assert "edited-by-hand" not in [each["code"] for each in cluster.look()["problems"]]
+
+
+def test_a_standby_with_a_typo_in_its_password_file_copies_the_primarys(cluster):
+    cluster.reset_to_healthy()
+    right = inside(cluster, "node-0", f"cat {paths.PGPASS}")
+    inside(cluster, "node-1", f"sed -i 's/$/x/' {paths.PGPASS}; {RECONNECT}")
+    wait_until(
+        lambda: inside(cluster, "node-1", f"cat {paths.PGPASS}") == right,
+        timeout_s=90,
+        what="the standby has the primary's file",
+        pause_s=1,
+    )
+    assert cluster.wait_for_verdict("healthy")["primary"] == "node-0"
 
 
 def test_edits_are_named_with_their_lines_and_apply_reverts_them_online(cluster):
@@ -219,12 +226,12 @@ def test_nodes_that_stream_without_their_role_still_count(cluster, statement):
 
 def test_an_error_from_before_a_node_last_streamed_is_not_quoted(cluster):
     cluster.reset_to_healthy()
-    mistake = MISTAKES["the standby's password file has a typo"]
-    inside(cluster, "node-1", mistake.script)
+    mistake = MISTAKES["a rule on the primary rejects the standby"]
+    inside(cluster, mistake.node, mistake.script)
     try:
         problem_with(cluster, mistake.words)
     finally:
-        inside(cluster, "node-1", mistake.undo)
+        inside(cluster, mistake.node, f"sed -i 1d {paths.HBA}; {RELOAD}")
     cluster.wait_for_verdict("healthy")
     inside(cluster, "node-1", f"sed -i '/^primary_conninfo/d' {paths.ROLE_CONF}; {RELOAD}")
 
