@@ -25,6 +25,7 @@ from pgha.hosts.links import fetch_links
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, SURVEY_S
 from pgha.messages.errors import CommandFailed, PghaError
+from pgha.messages.program_output import error_text
 from pgha.programs.sending import program
 from pgha.protocol import verbs
 from pgha.protocol.paths import CONFIG, NODE
@@ -86,10 +87,16 @@ def with_links(facts: HostFacts, host: Host) -> HostFacts:
 def _build_site(answers: Mapping[str, HostFacts | PghaError]) -> Site:
     return Site(
         tuple(
-            HostFacts(name, error=answer.in_full) if isinstance(answer, PghaError) else answer
+            HostFacts(name, error=_with_cause(answer)) if isinstance(answer, PghaError) else answer
             for name, answer in answers.items()
         )
     )
+
+
+def _with_cause(error: PghaError) -> str:
+    """Return the error as one line, with the message of the program that failed."""
+    cause = error_text(error.stderr) if isinstance(error, CommandFailed) else ""
+    return f"{error.in_full} {cause}".rstrip()
 
 
 def _survey_host(
