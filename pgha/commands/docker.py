@@ -398,6 +398,11 @@ def image_inspect(*names: str) -> Command:
     return _docker_command("image", "inspect", "--format", _JSON_FORMAT, *names)
 
 
+def image_id(name: str) -> Command:
+    """Print the ID of the image with this name and tag, or nothing, without reading its layers."""
+    return _docker_command("image", "ls", "--quiet", "--no-trunc", name)
+
+
 def image_ids(label: str) -> Command:
     """List the IDs of the images that have this label, tagged or not, one per line."""
     return _docker_command("image", "ls", "--quiet", "--no-trunc", "--filter", f"label={label}")

@@ -22,9 +22,11 @@ from pgha.waiting import at_once
 _CHECK = (
     r"find /usr \( -path /usr -o -type f -empty "
     r"\( -name '*.so' -o -name '*.so.*' -o -name '*.pyc' -o -path '/usr/bin/*' \) \) -print"
-    " && sync -f /"
+    " && find /etc/passwd /etc/group -empty && sync -f /"
 )
-# Marks a failure of Docker itself, which says nothing about the image.
+# Docker would look up a user's name in the image's /etc/passwd, which may be empty.
+_ROOT_ID = "0"
+# Marks a failure of Docker itself, which says nothing about an image that Docker can inspect.
 _NOT_STARTED = "Error response from daemon"
 
 
@@ -35,24 +37,34 @@ def sync_or_discard(reach: Reach, topology: Topology, name: str) -> list[str]:
     """
     hosts = {node.host: reach.host(node.name) for node in topology.nodes}
     jobs = {
-        key: partial(_sync_or_discard_on_host, host, topology.cluster, name)
+        key: partial(sync_or_discard_on_host, host, topology.cluster, name)
         for key, host in hosts.items()
     }
     answers = at_once(jobs, timeout_s=IMAGE_S)
     return [host for host, did in answers.items() if did and not isinstance(did, PghaError)]
 
 
-def _sync_or_discard_on_host(host: Host, cluster: str, name: str) -> bool:
+def sync_or_discard_on_host(host: Host, cluster: str, name: str) -> bool:
     """Sync the image on a host, remove it if it is damaged, and tell whether it was removed.
 
     An image that a container uses was checked earlier, and is skipped.
     """
     image = find_image(host, name)
-    if image is None or host.run(docker.containers_of(image.id), timeout_s=DOCKER_S).stdout.strip():
+    # Docker 20.10 does not sync a layer's links either. It then lists the image, but can neither
+    # inspect nor start it.
+    image_id = image.id if image else _listed_id(host, name)
+    if not image_id or host.run(docker.containers_of(image_id), timeout_s=DOCKER_S).stdout.strip():
         return False
-    check = docker.run_helper(image.id, ("sh", "-c", _CHECK), labels={docker.HELPER_LABEL: cluster})
+    labels = {docker.HELPER_LABEL: cluster}
+    check = docker.run_helper(image_id, ("sh", "-c", _CHECK), labels=labels, user=_ROOT_ID)
     answer = host.run(check, timeout_s=IMAGE_S, check=False)
-    if answer.stdout.split() == ["/usr"] or answer.status == 125 or _NOT_STARTED in answer.stderr:
+    not_started = answer.status == 125 or _NOT_STARTED in answer.stderr
+    if answer.stdout.split() == ["/usr"] or (not_started and find_image(host, image_id)):
         return False
-    host.run(docker.image_remove("--force", image.id), timeout_s=DOCKER_S)
+    host.run(docker.image_remove("--force", image_id), timeout_s=DOCKER_S)
     return True
+
+
+def _listed_id(host: Host, name: str) -> str:
+    """Return the ID that Docker's list of images has for this name, or ""."""
+    return host.run(docker.image_id(name), timeout_s=DOCKER_S).stdout.strip()

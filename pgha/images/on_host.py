@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from dataclasses import dataclass
+from functools import partial
 
 from pgha.commands import docker
 from pgha.commands.base import Command
@@ -23,6 +24,7 @@ from pgha.images.base import (
     require_same_architecture,
     run_with_progress,
 )
+from pgha.images.durability import sync_or_discard_on_host
 from pgha.images.inputs import (
     BASE_LABEL,
     BASE_NAME,
@@ -170,10 +172,22 @@ def require_image(host: Host, name: str) -> ImageInfo:
 
 
 def copy_image(source: Host, target: Host, provision: Provision, moved: OnProgress) -> None:
-    """Copy the cluster's image to `target`, unless that has the same. Raises Failed."""
+    """Copy the cluster's image to `target`, unless that has an intact copy. Raises Failed."""
+    cluster = provision.topology.cluster
+    sync_or_discard = partial(sync_or_discard_on_host, target, cluster, provision.image)
+    sync_or_discard()
     has = find_image(target, provision.image)
     if has and has.content == require_image(source, provision.image).content:
         return
+    # An interrupted copy may have left damaged layers, which the first attempt reuses.
+    for _ in range(2):
+        _stream_image(source, target, provision, moved)
+        if not sync_or_discard():
+            return
+    raise Failed(f"The image was damaged again on {target.name}.", next=inv("build", fresh=True))
+
+
+def _stream_image(source: Host, target: Host, provision: Provision, moved: OnProgress) -> None:
     results = list[float | PghaError]()
     relay(
         (source, docker.save(provision.image)),
@@ -184,7 +198,6 @@ def copy_image(source: Host, target: Host, provision: Provision, moved: OnProgre
     )
     for error in (each for each in results if isinstance(each, PghaError)):
         raise error
-    target.run(provision.run_helper(("sync", "-f", "/")), timeout_s=IMAGE_S)
 
 
 def _pull_published(

@@ -7,7 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from pgha.cluster.procedures.provision import hosts, setup
-from pgha.images import durability
+from pgha.images import durability, on_host
+from pgha.messages.errors import Failed
 from tests.unit.builders import provision_of
 
 
@@ -30,6 +31,7 @@ def site(monkeypatch):
         return SimpleNamespace(done=("a step",))
 
     provision, reach = provision_of(""), SimpleNamespace(host=lambda _: SimpleNamespace(run=run))
+    site.host, site.provision = Mock(run=run), provision
     site.context = Mock(
         access=Mock(reach=reach, settings=provision.settings, topology=provision.topology),
         changing=Mock(locked=lambda *_, **__: nullcontext()),
@@ -60,3 +62,44 @@ def test_setup_does_not_accept_a_damaged_image_that_the_host_lists(monkeypatch, 
     found = Mock(plan=Mock(stages=()), site=Mock(hosts=()))
     phases = setup.host_preparation_phases(site.context, found)
     assert hosts.build_image in [phase.func for phase in phases]
+
+
+def test_an_image_is_kept_if_docker_cannot_start_any_container(site):
+    failure = SimpleNamespace(stdout="", stderr="Error response from daemon: no space", status=125)
+    host = Mock(run=Mock(return_value=failure))
+    assert not durability.sync_or_discard_on_host(host, "shop", "image")
+    assert not any("--force" in call.args[0].words for call in host.run.call_args_list)
+
+
+@pytest.fixture
+def copy(monkeypatch, site):
+    """Copy the image to a host that lists the same one, until that is removed."""
+
+    def find_image(host, _):
+        is_removed = host is site.host and site.log[-1] == "remove"
+        return None if is_removed else SimpleNamespace(content="the same")
+
+    monkeypatch.setattr(on_host, "find_image", find_image)
+    monkeypatch.setattr(on_host, "relay", lambda *_: site.log.append("deliver"))
+    return lambda: on_host.copy_image(Mock(), site.host, site.provision, print)
+
+
+@pytest.mark.parametrize(
+    ("empty", "done"),
+    [
+        ([""], "sync"),
+        (["/etc/passwd", ""], "sync remove deliver sync"),
+        (["/etc/passwd", "/etc/passwd", ""], "sync remove deliver sync remove deliver sync"),
+    ],
+    ids=["intact", "damaged before", "delivered onto damaged layers"],
+)
+def test_a_copy_to_one_host_leaves_an_intact_image_on_the_disk(site, copy, empty, done):
+    site.empty += empty
+    copy()
+    assert site.log == done.split()
+
+
+def test_a_copy_that_is_damaged_every_time_fails(site, copy):
+    site.empty += ["/etc/passwd"] * 3
+    with pytest.raises(Failed, match="damaged again"):
+        copy()
