@@ -400,7 +400,9 @@ def image_inspect(*names: str) -> Command:
 
 def image_id(name: str) -> Command:
     """Print the ID of the image with this name and tag, or nothing, without reading its layers."""
-    return _docker_command("image", "ls", "--quiet", "--no-trunc", name)
+    # The list matches only the short form of a name on Docker Hub.
+    short = name.removeprefix("index.docker.io/").removeprefix("docker.io/")
+    return _docker_command("image", "ls", "--quiet", "--no-trunc", short.removeprefix("library/"))
 
 
 def image_ids(label: str) -> Command:

@@ -10,7 +10,7 @@ from functools import partial
 
 from pgha.commands import docker
 from pgha.hosts.engine import find_image
-from pgha.hosts.host import Host
+from pgha.hosts.host import Host, raise_for_status
 from pgha.hosts.reach import Reach
 from pgha.limits import DOCKER_S, IMAGE_S
 from pgha.messages.errors import PghaError
@@ -47,7 +47,8 @@ def sync_or_discard(reach: Reach, topology: Topology, name: str) -> list[str]:
 def sync_or_discard_on_host(host: Host, cluster: str, name: str) -> bool:
     """Sync the image on a host, remove it if it is damaged, and tell whether it was removed.
 
-    An image that a container uses was checked earlier, and is skipped.
+    An image that a container uses was checked earlier, and is skipped. Raises Failed if the image
+    cannot be checked or synced.
     """
     image = find_image(host, name)
     # Docker 20.10 does not sync a layer's links either. It then lists the image, but can neither
@@ -60,6 +61,7 @@ def sync_or_discard_on_host(host: Host, cluster: str, name: str) -> bool:
     answer = host.run(check, timeout_s=IMAGE_S, check=False)
     not_started = answer.status == 125 or _NOT_STARTED in answer.stderr
     if answer.stdout.split() == ["/usr"] or (not_started and find_image(host, image_id)):
+        raise_for_status(host.name, check, answer)
         return False
     host.run(docker.image_remove("--force", image_id), timeout_s=DOCKER_S)
     return True

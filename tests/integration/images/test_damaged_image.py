@@ -19,7 +19,8 @@ from tests.integration.image import IMAGE, PREFIX
 
 pytestmark = first_line
 
-NAME = f"{PREFIX}-damaged:new"
+# The long form of the name, which `docker image ls` does not match.
+NAME = f"docker.io/library/{PREFIX}-damaged:new"
 
 
 @pytest.fixture
@@ -49,5 +50,5 @@ def test_an_image_is_removed_only_if_it_is_damaged(host, layer, emptied):
     for file in emptied.split():
         (layer / file).write_bytes(b"")
     assert sync_or_discard_on_host(host, PREFIX, NAME) == bool(emptied)
-    assert bool(docker("images", "--quiet", NAME)) != bool(emptied)
+    assert bool(docker("images", "--quiet", NAME.rpartition("/")[2])) != bool(emptied)
     assert not sync_or_discard_on_host(host, PREFIX, NAME)

@@ -30,8 +30,8 @@ def site(monkeypatch):
         site.log.append("deliver")
         return SimpleNamespace(done=("a step",))
 
-    provision, reach = provision_of(""), SimpleNamespace(host=lambda _: SimpleNamespace(run=run))
-    site.host, site.provision = Mock(run=run), provision
+    site.host, site.provision = Mock(run=run), (provision := provision_of(""))
+    reach = SimpleNamespace(host=lambda _: site.host)
     site.context = Mock(
         access=Mock(reach=reach, settings=provision.settings, topology=provision.topology),
         changing=Mock(locked=lambda *_, **__: nullcontext()),
@@ -64,10 +64,19 @@ def test_setup_does_not_accept_a_damaged_image_that_the_host_lists(monkeypatch, 
     assert hosts.build_image in [phase.func for phase in phases]
 
 
-def test_an_image_is_kept_if_docker_cannot_start_any_container(site):
-    failure = SimpleNamespace(stdout="", stderr="Error response from daemon: no space", status=125)
-    host = Mock(run=Mock(return_value=failure))
-    assert not durability.sync_or_discard_on_host(host, "shop", "image")
+@pytest.mark.parametrize(
+    "failure",
+    [
+        SimpleNamespace(stdout="", stderr="Error response from daemon: no space", status=125),
+        SimpleNamespace(stdout="/usr", stderr="sync: Input/output error", status=1),
+    ],
+    ids=["no container starts", "sync fails"],
+)
+def test_an_image_that_cannot_be_synced_is_kept_and_reported(site, failure):
+    host = Mock(run=Mock(side_effect=[SimpleNamespace(stdout=""), failure]))
+    with pytest.raises(Failed) as raised:
+        durability.sync_or_discard_on_host(host, "shop", "image")
+    assert raised.value.details == (failure.stderr,)
     assert not any("--force" in call.args[0].words for call in host.run.call_args_list)
 
 
