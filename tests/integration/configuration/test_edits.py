@@ -117,9 +117,11 @@ def test_apply_repairs_a_node_that_cannot_start_with_its_settings(cluster, every
         docker("restart", cluster.container(standby))
     with pytest.raises(NeedsAPerson, match="remove that library"):
         cluster.follow_advice()
+    if every:
+        # Checked before `apply`, because the agents' next attempt after it changes the advice.
+        assert cluster.status()["problems"][0]["remedy"].endswith("inv apply, then inv start")
     cluster.inv("apply")
     if every:
-        assert cluster.status()["problems"][0]["remedy"].endswith("inv apply, then inv start")
         cluster.inv("start")
     cluster.follow_advice()
 
